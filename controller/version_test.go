@@ -56,7 +56,7 @@ func firstError(res metadata.Result) error {
 }
 
 func TestNewConfigsAreRejectedUntilTheirVersionIsFinalized(t *testing.T) {
-	for _, name := range []string{kafkaconfig.RetentionJobsBytes} {
+	for _, name := range []string{kafkaconfig.RetentionJobsBytes, kafkaconfig.IDWindowMs} {
 		synonym := kafkaconfig.TopicConfigByName(name).Synonyms[0].Name
 		for _, cmd := range []metadata.Command{
 			createWithOverrides("new", map[string]string{name: "5"}),

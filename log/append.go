@@ -94,6 +94,8 @@ type AppendResult struct {
 	// Duplicate is true if the batch was a retry. Nothing was written, and the other fields describe the original
 	// batch. Payloads are not compared; the caller can read the original to do that.
 	Duplicate bool
+	// Reused is set together with Duplicate if the batch has a RecordID, and the original has another value.
+	Reused bool
 	// MaxTimestamp is the largest timestamp of the batch, in milliseconds.
 	MaxTimestamp int64
 }
@@ -108,6 +110,7 @@ type AppendResult struct {
 //   - OutOfOrderSequence or InvalidProducerEpoch for a Kafka producer (KIP-98), or an *errcode.SequenceError for a
 //     native producer.
 //   - InvalidTxnState or TransactionCoordinatorFenced for a batch or marker that conflicts with a transaction.
+//   - LimitExceeded if the batch has a new RecordID that the log cannot remember.
 //   - OffsetMismatch if a conditional append expected a different offset.
 //   - RecordListTooLarge if the batch is larger than a segment.
 //   - Overloaded if the write failed and was rolled back, for example on a full disk.
@@ -135,7 +138,13 @@ func (l *Log) Append(in AppendInput) (AppendResult, error) {
 	if in.Origin == OriginReplica && ids.Offset(h.BaseOffset) != end {
 		return AppendResult{}, ErrNonContiguous
 	}
-	if in.Origin == OriginClient && h.HasProducer() {
+	switch {
+	case in.Origin != OriginClient || !h.HasProducer():
+	case hasRecordID(h):
+		if original, err := l.checkRecordIDLocked(h); original.Duplicate || err != nil {
+			return original, err
+		}
+	default:
 		dup, err := l.checkProducerLocked(&in)
 		if err != nil {
 			return AppendResult{}, err
@@ -234,7 +243,13 @@ func (l *Log) recordAppendLocked(in *AppendInput) {
 		l.publishLocked(v.segments, v.epochs.with(in.Epoch, base))
 	}
 	l.producers.countGenerationStarts(h)
-	if h.HasProducer() {
+	if hasRecordID(h) {
+		if in.Origin != OriginClient { // the check of a client's batch has done this
+			l.expireRecordIDsLocked()
+		}
+		l.producers.recordIDs.apply(h, l.shared.stampMs())
+		l.recordIDs.Store(int32(l.producers.recordIDs.n))
+	} else if h.HasProducer() {
 		before := l.producers.evicted
 		// Only a client's batch comes with its full sequence number.
 		if in.Origin == OriginClient && IsNativeProducer(h.ProducerID) {
@@ -371,11 +386,7 @@ func (l *Log) rollLocked() error {
 	}
 	old.rolled.Store(true)
 	l.shared.Metrics.SegmentsRolled.Inc()
-	l.seals = append(l.seals, pendingSeal{
-		segment:  old,
-		end:      end,
-		snapshot: l.producers.appendSnapshot(nil, end),
-	})
+	l.seals = append(l.seals, pendingSeal{segment: old, snapshot: l.producers.snapshot(end)})
 	l.addUnsyncedSegmentLocked(old)
 	l.RequestSync()
 	if l.cfg.limitsSize() && l.onExcess != nil {

@@ -131,7 +131,7 @@ func (c *logCheckpoints) capture() *pendingCheckpoint {
 	x := s.idx.Load()
 	head, entries := indexHeaderOf(s, x, l.view.Load().epochs), x.entries.Load()
 	unstored := entries.view()[x.stored-entries.omitted:]
-	ended, snapshot := slices.Clone(l.producers.ended), l.producers.appendSnapshot(nil, head.end)
+	ended, snapshot := slices.Clone(l.producers.ended), l.producers.snapshot(head.end)
 	p := &pendingCheckpoint{segment: s, end: head.end, backlog: c.backlog}
 	l.mu.Unlock()
 
@@ -143,7 +143,7 @@ func (c *logCheckpoints) capture() *pendingCheckpoint {
 		}
 		unstored, p.storedEntries = unstored[n:], true
 	}
-	p.data = encodeCheckpoint(head, newEntryList(x.stored, x.storedChain, 0, unstored), ended, snapshot)
+	p.data = encodeCheckpoint(head, newEntryList(x.stored, x.storedChain, 0, unstored), ended, snapshot.encode())
 	return p
 }
 

@@ -42,7 +42,7 @@ func checkpointName(dir string, slot int) string { return dir + "/checkpoint." +
 
 // encodeCheckpoint returns a checkpoint file. entries holds the index entries that are not in the entries file.
 func encodeCheckpoint(head indexHeader, entries *entryList, ended []endedTransaction, snapshot []byte) []byte {
-	b := make([]byte, checkpointHeaderBytes, checkpointHeaderBytes+len(snapshot)+2<<10)
+	b := make([]byte, checkpointHeaderBytes, len(snapshot)+len(ended)*endedBytes+len(entries.view())*indexEntryBytes+2<<10)
 	b = appendIndexFile(b, head, entries.view())
 	indexBytes := len(b) - checkpointHeaderBytes
 	for _, t := range ended {
@@ -50,7 +50,10 @@ func encodeCheckpoint(head indexHeader, entries *entryList, ended []endedTransac
 		b = binary.BigEndian.AppendUint64(b, uint64(t.stableBefore))
 		b, _ = binary.Append(b, binary.BigEndian, t.restored) // cannot fail for a bool
 	}
-	b = append(b, snapshot...)
+	// A single copy of many megabytes cannot be preempted, so a garbage collection would stop all goroutines meanwhile.
+	for part := range slices.Chunk(snapshot, writeChunk) {
+		b = append(b, part...)
+	}
 	copy(b, checkpointMagic)
 	binary.BigEndian.PutUint16(b[8:], checkpointVersion)
 	for i, v := range []int{entries.omitted, int(entries.chain), indexBytes, len(ended), len(snapshot)} {

@@ -147,12 +147,17 @@ func (l *Log) startsEpoch(h *recordbatch.Header) bool {
 
 // isLastOfProducer reports whether h is its producer's latest batch, or could become so through a truncation.
 // Compaction keeps the header of that batch even if it is empty, so that recovery can restore the sequence number.
+// The same holds for a batch whose record ID is remembered.
 func (l *Log) isLastOfProducer(h *recordbatch.Header) bool {
 	if !h.HasProducer() {
 		return false
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if hasRecordID(h) {
+		e := l.producers.recordIDs.find(h.ProducerID)
+		return e != nil && e.offset == ids.Offset(h.BaseOffset)
+	}
 	p := l.producers.byID[h.ProducerID]
 	if p == nil || h.IsTransactional() && h.ProducerEpoch < p.epoch {
 		return false

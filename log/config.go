@@ -65,6 +65,8 @@ type Config struct {
 	MaxDeletionLag time.Duration
 	// MinCleanableRatio is the uncompacted fraction of the log that triggers compaction (min.cleanable.dirty.ratio).
 	MinCleanableRatio float64
+	// IDWindow is how long the ID of a record is remembered; with 0, none is (felix.id.window.ms).
+	IDWindow time.Duration
 	// IndexIntervalBytes is the distance between index entries (index.interval.bytes). Default 4096.
 	IndexIntervalBytes int
 	// Preallocate reserves disk blocks ahead of the writes (preallocate).

@@ -282,10 +282,15 @@ func writeFile(fs vfs.FS, name string, b []byte, sync bool) (syncFailed bool, er
 	if err != nil {
 		return false, err
 	}
-	if _, err := f.WriteAt(b, 0); err != nil {
-		return false, errors.Join(err, f.Close(), fs.Remove(name))
-	}
-	if sync {
+	// The syncs of other files queue behind this one, so a large file is synced in parts.
+	const partBytes = 2 << 20
+	for at := 0; at == 0 || at < len(b); at += partBytes {
+		if _, err := f.WriteAt(b[at:min(at+partBytes, len(b))], int64(at)); err != nil {
+			return false, errors.Join(err, f.Close(), fs.Remove(name))
+		}
+		if !sync {
+			continue
+		}
 		if err := f.Sync(); err != nil {
 			return true, errors.Join(err, f.Close())
 		}

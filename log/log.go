@@ -92,6 +92,7 @@ type Log struct {
 	purgeFloor  atomic.Int64
 	failedEnd   atomic.Pointer[int64] // end at the last failed append; see WritesFailing
 	damageSeen  atomic.Bool           // a segment was marked as damaged at some time
+	recordIDs   atomic.Int32          // entries in producers.recordIDs
 	headMissing atomic.Bool           // see checkStart
 
 	permit          atomic.Pointer[Permit]
@@ -103,13 +104,14 @@ type Log struct {
 	active          *segment // the last of view.segments, nil before the first append
 	unsynced        []*segment
 	seals           []pendingSeal
-	obsolete        []ids.Offset // base offsets of removed segments whose files await deletion
-	dirtyDir        bool         // dir has unsynced entries
-	dirCreatedAt    uint64       // Shared.dirs clock when dir was created; 0 once its parents are synced
-	dirty           bool         // the log is on the syncer's dirty list
-	pinned          *segment     // its file stays open until the next sync
-	syncTimer       *time.Timer  // enforces Config.SyncAge; nil if not running
-	following       bool         // the last append was replicated, so the tail cache is empty
+	missingSnapshot *producerSnapshot // precedes those of seals; see writeMissingSnapshot
+	obsolete        []ids.Offset      // base offsets of removed segments whose files await deletion
+	dirtyDir        bool              // dir has unsynced entries
+	dirCreatedAt    uint64            // Shared.dirs clock when dir was created; 0 once its parents are synced
+	dirty           bool              // the log is on the syncer's dirty list
+	pinned          *segment          // its file stays open until the next sync
+	syncTimer       *time.Timer       // enforces Config.SyncAge; nil if not running
+	following       bool              // the last append was replicated, so the tail cache is empty
 	unsyncedAppends int64
 	unsyncedBytes   int64
 	closed          bool
@@ -309,6 +311,7 @@ func (l *Log) shutdown() bool {
 	l.closed = true
 	l.stopSyncTimerLocked()
 	l.producers.setMemory(nil, l.owner)
+	l.producers.setRecordIDMemory(nil)
 	v := l.view.Load()
 	pinned := l.pinned
 	l.pinned = nil

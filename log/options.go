@@ -37,7 +37,7 @@ type Shared struct {
 	Journal *journal.Journal
 	// Reserve decides which writes are allowed on a full disk. It may be nil.
 	Reserve *diskreserve.Reserve
-	// Memory limits producer state and indexes. It may be nil.
+	// Memory limits producer state, record IDs and indexes. It may be nil.
 	Memory *budget.Node
 	// Metrics may be nil.
 	Metrics *Metrics
@@ -76,7 +76,9 @@ type Shared struct {
 	MaxBacklogBytes int64
 
 	keptEntries    int // lowered by tests
+	maxRecordIDs   int // likewise
 	producerMemory *budget.Budget
+	recordIDMemory *budget.Budget
 	started        time.Time
 	diskReads      chan struct{} // semaphore of size maxDiskReads
 	deletingBytes  atomic.Int64  // see DeletingBytes
@@ -132,6 +134,7 @@ func (s *Shared) Init() error {
 		if s.Memory != nil {
 			s.indexes.limit = s.indexes.memory.Guarantee() / 2
 		}
+		s.recordIDMemory, s.maxRecordIDs = s.Memory.Share(budget.RecordIDs), cmp.Or(s.maxRecordIDs, MaxRecordIDs)
 		s.keptEntries = cmp.Or(s.keptEntries, defaultKeptEntries)
 		if s.MaxBacklogBytes <= 0 {
 			s.MaxBacklogBytes = defaultMaxBacklogBytes
@@ -172,7 +175,7 @@ type Options struct {
 	Shard ids.ShardID
 	// Name identifies the log in errors and log messages, for example "tenant/namespace/stream/3".
 	Name string
-	// Owner is charged for the state of producers whose user is not known. It may be zero.
+	// Owner is charged for record IDs, and for producers whose user is not known. It may be zero.
 	Owner budget.Owner
 	// Config is the initial topic configuration.
 	Config Config

@@ -94,6 +94,7 @@ type producerTable struct {
 	producerMemory
 	loadedAt int64 // when the table was recovered from disk, in Unix milliseconds
 	transactionTable
+	recordIDs recordIDTable
 	// generationStarts is the number of consecutive generation-start batches at the end of the log.
 	generationStarts uint32
 	stopOffset       ids.Offset // from the latest AppendInput
@@ -250,7 +251,7 @@ func (p *producer) batchesBelow(off ids.Offset) []batchMetadata {
 }
 
 // below returns a copy of t without the batches at or after off, and without the producers that have no others. It
-// omits transactions: in a log that starts at off, they begin with their next batch.
+// omits record IDs and transactions: in a log that starts at off, those begin with their next batch.
 func (t *producerTable) below(off ids.Offset) *producerTable {
 	out := newProducerTable(t.limit, t.window)
 	for p := range t.lru.All() {

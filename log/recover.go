@@ -24,6 +24,14 @@ type recoveryInput struct {
 	producers         int   // limits of the producer table
 	batches           int
 	now               int64 // Unix milliseconds; used as the last write time of replayed producers
+	idsExpired        int64 // see recordIDList.expired
+}
+
+// newProducers returns an empty table to recover into.
+func (in *recoveryInput) newProducers() *producerTable {
+	t := newProducerTable(in.producers, in.batches)
+	t.recordIDs.expired = in.idsExpired
+	return t
 }
 
 // repairKind is the file operation that a repairAction performs.
@@ -55,11 +63,12 @@ type recoveredState struct {
 	actions          []repairAction
 	superseded       bool // some actions remove the inputs of a compacted segment
 	seals            []pendingSeal
-	rebuilt          []*segment  // sealed segments whose index files must be rewritten
-	producersRebuilt bool        // sealed segments were replayed because a snapshot was missing
-	scanned          int64       // bytes
-	unscanned        int         // number of leading segments loaded from their indexes without a scan
-	checkpoint       *checkpoint // the one that the scan started from, or nil
+	rebuilt          []*segment          // sealed segments whose index files must be rewritten
+	producersRebuilt bool                // sealed segments were replayed because a snapshot was missing
+	rebuiltSnapshots []*producerSnapshot // of sealed segments, to be written
+	scanned          int64               // bytes
+	unscanned        int                 // number of leading segments loaded from their indexes without a scan
+	checkpoint       *checkpoint         // the one that the scan started from, or nil
 }
 
 // segmentFile describes a segment file found in the log directory, before its batches are validated.
@@ -99,7 +108,7 @@ func recoverLog(in recoveryInput) (*recoveredState, error) {
 
 func newRecovery(in recoveryInput) *recovery {
 	r := &recovery{recoveryInput: in}
-	r.recoveredState.producers = newProducerTable(in.producers, in.batches)
+	r.recoveredState.producers = in.newProducers()
 	return r
 }
 
@@ -128,6 +137,8 @@ func (r *recovery) run() (*recoveredState, error) {
 	resumed, err := r.resume(&r.files[first])
 	if err == nil && resumed == nil {
 		err = r.loadProducers()
+	} else if err == nil {
+		r.rebuildEarlierSnapshots(resumed.base)
 	}
 	if err != nil {
 		return nil, err
@@ -326,7 +337,7 @@ func (r *recovery) finish() (*recoveredState, error) {
 		for i := len(r.segments) - 1; i >= 0; i-- {
 			r.removeSegment(r.segments[i].base, "below the log start offset", 0)
 		}
-		r.segments, r.seals, r.rebuilt, r.unscanned = nil, nil, nil, 0
+		r.segments, r.seals, r.rebuilt, r.rebuiltSnapshots, r.unscanned = nil, nil, nil, nil, 0
 		r.epochs = nil
 		r.recoveredState.end = r.recoveredState.start
 	}

@@ -42,7 +42,7 @@ func (r *recovery) resume(f *segmentFile) (*segment, error) {
 
 // resumeFrom restores the state in c and replays the batches from there to the durable mark.
 func (r *recovery) resumeFrom(f *segmentFile, c *checkpoint) (*segment, error) {
-	producers := newProducerTable(r.recoveryInput.producers, r.batches)
+	producers := r.newProducers()
 	if off, err := producers.loadSnapshot(c.snapshot); err != nil || off != c.head.end {
 		return nil, errCheckpoint
 	}

@@ -3,6 +3,7 @@ package log
 import (
 	"errors"
 	"os"
+	"slices"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
@@ -28,19 +29,51 @@ func (r *recovery) loadProducers() error {
 			break
 		}
 	}
-	if from == at {
-		return nil
-	}
-	r.producersRebuilt = true
+	r.producersRebuilt = from != at
 	for _, s := range r.segments {
-		if s.endOffset() <= from {
-			continue
+		end := s.endOffset()
+		if end > from {
+			if err := r.replayProducers(s, from); err != nil {
+				return err
+			}
 		}
-		if err := r.replayProducers(s, from); err != nil {
-			return err
+		// A segment without an index was not sealed completely, so even a snapshot that was loaded may not be durable.
+		unsealed := end >= from && slices.Contains(r.rebuilt, s)
+		lastOfReplay := end == at && r.producersRebuilt
+		if unsealed || lastOfReplay {
+			r.rebuildSnapshotAt(end)
 		}
 	}
 	return nil
+}
+
+// rebuildSnapshotAt schedules the result of snapshotAt for writing.
+func (r *recovery) rebuildSnapshotAt(end ids.Offset) {
+	if snapshot := r.snapshotAt(end); snapshot != nil {
+		r.rebuiltSnapshots = append(r.rebuiltSnapshots, snapshot)
+	}
+}
+
+// snapshotAt returns the snapshot to write for the current state, which is that at end. It returns nil if there is a
+// later one. The state may then lack the producers of deleted batches, and must not take the place of that snapshot.
+func (r *recovery) snapshotAt(end ids.Offset) *producerSnapshot {
+	if slices.ContainsFunc(r.snapshots, func(off ids.Offset) bool { return off > end }) {
+		return nil
+	}
+	return r.recoveredState.producers.snapshot(end)
+}
+
+// rebuildEarlierSnapshots schedules the snapshots that the segments before end lack. Recovery has resumed from a checkpoint,
+// but a truncation or the next roll makes that useless.
+func (r *recovery) rebuildEarlierSnapshots(end ids.Offset) {
+	if len(r.rebuilt) == 0 && slices.Contains(r.snapshots, end) {
+		return
+	}
+	earlier := *r
+	earlier.order.next, earlier.recoveredState.producers = end, r.newProducers()
+	if earlier.loadProducers() == nil { // the checkpoint suffices to open the log, so damage must not prevent that
+		r.rebuiltSnapshots = earlier.rebuiltSnapshots
+	}
 }
 
 // loadSnapshot replaces the producer state with the snapshot at off, unless that is missing or damaged.
@@ -49,7 +82,7 @@ func (r *recovery) loadSnapshot(off ids.Offset) (loaded bool, err error) {
 	if vfs.IsExhausted(err) {
 		return false, err // the snapshot may be the only record of some producers
 	}
-	t := newProducerTable(r.recoveryInput.producers, r.batches)
+	t := r.newProducers()
 	stored, err := t.loadSnapshot(b)
 	if errors.Is(err, errOldSnapshot) || errors.Is(err, ErrLaterFormat) { // a rebuild could forget producers
 		return false, &os.PathError{Op: "read", Path: r.path(off, producersSuffix), Err: err}

@@ -225,22 +225,22 @@ func (r *recovery) reseal(f *segmentFile, s *segment) error {
 		s.idx.Store(nil)
 		// The stored durable mark may be older than all snapshots. The scan then knows nothing of the producers whose
 		// batches retention has deleted.
-		_, err = r.loadSnapshot(s.endOffset())
+		loaded, err := r.loadSnapshot(s.endOffset())
+		if !loaded { // a power failure may have kept only the index's directory entry
+			r.rebuildSnapshotAt(s.endOffset())
+		}
 		return err
 	case err == nil && r.mayBeDurable(s.endOffset()-1):
 		// The batch CRCs are valid, so a byte that they do not cover, such as a leader epoch, has changed since the
 		// segment was sealed. A new index would make that damage undetectable.
 		return r.corruptionAt(r.path(f.base, segmentSuffix), r.firstMismatchedBlock(f, x), "%v", errPrefixCRC)
 	}
-	// A repair replaces deleted batches with empty ones, so the scan may have missed the marker of a transaction.
-	if f.base < r.entry.Start {
-		if _, err := r.loadSnapshot(s.endOffset()); err != nil {
-			return err
-		}
+	// The scan may lack the producers of deleted batches, as above. A repair also replaces deleted batches with empty
+	// ones, so it may have missed the marker of a transaction.
+	if _, err := r.loadSnapshot(s.endOffset()); err != nil {
+		return err
 	}
-	r.seals = append(r.seals, pendingSeal{
-		segment: s, end: s.endOffset(), snapshot: r.recoveredState.producers.appendSnapshot(nil, s.endOffset()),
-	})
+	r.seals = append(r.seals, pendingSeal{segment: s, snapshot: r.snapshotAt(s.endOffset())})
 	return nil
 }
 

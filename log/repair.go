@@ -17,7 +17,7 @@ func (l *Log) recoveryInput() recoveryInput {
 	return recoveryInput{
 		fs: s.FS, dir: l.dir, name: l.name, entry: s.Journal.Get(l.shard), verifyAll: s.VerifyAllOnOpen,
 		interval: int64(l.cfg.IndexIntervalBytes), producers: s.MaxProducers,
-		batches: s.ProducerBatches, now: s.stampMs(),
+		batches: s.ProducerBatches, now: s.stampMs(), idsExpired: l.idsExpiredLocked(),
 	}
 }
 
@@ -35,7 +35,10 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 	entry := l.shared.Journal.Get(l.shard)
 	l.mu.Lock()
 	l.producers.setMemory(nil, l.owner)
+	l.producers.setRecordIDMemory(nil)
 	l.producers = r.producers
+	l.producers.setRecordIDMemory(l.shared.recordIDMemory.For(l.owner))
+	l.recordIDs.Store(int32(l.producers.recordIDs.n))
 	l.unstable.Store(l.producers.unstable())
 	l.producers.loadedAt = l.shared.stampMs()
 	l.producers.setMemory(l.shared.producerMemory, l.owner)
@@ -92,7 +95,7 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 			l.addUnsyncedSegmentLocked(s)
 		}
 	}
-	l.seals = r.seals
+	l.seals, l.missingSnapshot = r.seals, nil
 	for _, p := range r.seals {
 		p.segment.idx.Load().setBudget(l.shared.indexes.memory)
 	}
@@ -117,6 +120,7 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 	mustBeDurable := l.shared.Syncer.mode == SyncOnCommit || l.cfg.SyncOnOpen || transactionUnsynced
 	syncNow := dirty && mustBeDurable
 	l.mu.Unlock()
+	l.writeRebuiltSnapshots(r) // first, as in seal
 	l.writeRebuiltIndexes(r)
 	if rewrite {
 		if err := l.rewriteUnsynced(r.segments); err != nil {
@@ -161,6 +165,19 @@ func (l *Log) rewriteUnsynced(segments []*segment) error {
 		}
 	}
 	return l.shared.FS.SyncDir(l.dir)
+}
+
+// writeRebuiltSnapshots writes the producer snapshots that recovery rebuilt. sealSynced retries the last one.
+func (l *Log) writeRebuiltSnapshots(r *recoveredState) {
+	for _, snapshot := range r.rebuiltSnapshots {
+		l.mu.Lock()
+		l.missingSnapshot = snapshot
+		l.mu.Unlock()
+		if err := l.writeMissingSnapshot(); err != nil {
+			l.logger().Warn("failed to write rebuilt producer snapshot",
+				zap.Int64("offset", int64(snapshot.end)), zap.Error(err))
+		}
+	}
 }
 
 // writeRebuiltIndexes writes the indexes that recovery rebuilt. If a write fails, that index stays in memory and the

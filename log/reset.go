@@ -3,6 +3,7 @@ package log
 import (
 	"errors"
 	"io/fs"
+	"math"
 	"path"
 	"strconv"
 	"strings"
@@ -58,12 +59,15 @@ func (l *Log) StartState() (StartState, error) {
 	defer l.maintenanceMu.Unlock()
 	from, start := l.StartGap()
 	l.mu.Lock()
-	defer l.mu.Unlock()
 	st.Epoch = l.shared.Journal.Get(l.shard).StartEpoch
 	producers := l.producers.below(st.Base)
 	producers.generationStarts = uint32(start - from)
-	st.Producers = producers.appendSnapshot(nil, st.Base)
-	return st, l.checkRange(b.Start)
+	snapshot := producers.snapshot(st.Base)
+	snapshot.recordIDs = l.producers.recordIDs.clone()
+	err = l.checkRange(b.Start)
+	l.mu.Unlock()
+	st.Producers = snapshot.encode()
+	return st, err
 }
 
 // Reset durably replaces the log with an empty one that begins at st.Base. It discards committed records too, so the
@@ -78,6 +82,7 @@ func (l *Log) PreserveAndReset(st StartState) error { return l.reset(st, true) }
 
 func (l *Log) reset(st StartState, preserve bool) error {
 	producers := newProducerTable(l.shared.MaxProducers, l.shared.ProducerBatches)
+	producers.recordIDs.expired = math.MaxInt64 // this table only validates the snapshot
 	off, err := producers.loadSnapshot(st.Producers)
 	if errors.Is(err, ErrLaterFormat) {
 		return errcode.Newf(errcode.InvalidRequest, "log: start state for offset %d: %w", st.Base, err)

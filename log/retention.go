@@ -81,6 +81,7 @@ func (l *Log) rollAndExpire(ctx context.Context, cfg *Config, now int64, res *Ma
 		l.Grant(l.PlanCleanup(*cfg, now))
 	}
 	sealErr := l.sealSynced()
+	l.expireRecordIDs()
 	l.mu.Lock()
 	if err := l.checkWritableLocked(); err != nil || l.active == nil {
 		l.mu.Unlock()
@@ -239,6 +240,7 @@ func (l *Log) cancelPendingWorkLocked(s *segment) {
 	s.releaseIndex()
 	for i := range l.seals {
 		if l.seals[i].segment == s {
+			l.missingSnapshot = cmp.Or(l.seals[i].snapshot, l.missingSnapshot) // the deletion may free the space for it
 			l.seals = append(l.seals[:i:i], l.seals[i+1:]...)
 			break
 		}

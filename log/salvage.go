@@ -229,7 +229,7 @@ func (s *Salvage) keep(seg *salvagedSegment, pos int64, h *recordbatch.Header) {
 	s.End = ids.Offset(h.NextOffset())
 	run := &seg.runs[len(seg.runs)-1]
 	run.End, run.size, run.batches = s.End, run.size+int64(h.Size()), run.batches+1
-	if h.HasProducer() {
+	if h.HasProducer() && !hasRecordID(h) {
 		s.ProducerIDs[h.ProducerID] = struct{}{}
 	}
 }

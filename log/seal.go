@@ -17,8 +17,7 @@ const keptSnapshots = 2
 // index stays in memory and recovery must scan the segment.
 type pendingSeal struct {
 	segment  *segment
-	end      ids.Offset
-	snapshot []byte // encoded producer state as of end, captured during the roll
+	snapshot *producerSnapshot // producer state as of its end, captured during the roll; nil if a later one exists
 }
 
 // sealPending writes the index and producer snapshot of each rolled segment that is fully synced. After an error such
@@ -46,11 +45,14 @@ func (l *Log) trySealPending() error {
 func (l *Log) hasSeals() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return len(l.seals) > 0 && l.checkWritableLocked() == nil
+	return (len(l.seals) > 0 || l.missingSnapshot != nil) && l.checkWritableLocked() == nil
 }
 
 // sealSynced implements sealPending. The caller must hold maintenanceMu.
 func (l *Log) sealSynced() error {
+	if err := l.writeMissingSnapshot(); err != nil {
+		return err
+	}
 	for {
 		l.mu.Lock()
 		if err := l.checkWritableLocked(); err != nil {
@@ -82,13 +84,40 @@ func (l *Log) sealSynced() error {
 	}
 }
 
+// writeMissingSnapshot writes the producer snapshot that a segment lacks after a crash, damage or a full disk. Once
+// retention has deleted that segment, the next recovery would otherwise forget all earlier producers and record IDs.
+// The caller must hold maintenanceMu, unless it is opening the log.
+func (l *Log) writeMissingSnapshot() error {
+	l.mu.Lock()
+	snapshot, err := l.missingSnapshot, l.checkWritableLocked()
+	l.mu.Unlock()
+	if snapshot == nil || err != nil {
+		return err
+	}
+	if err := l.writeSnapshot(snapshot); err != nil {
+		return err
+	}
+	if err := l.syncDir(); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.missingSnapshot = nil
+	return nil
+}
+
+// writeSnapshot writes s, unless it is nil. In any case it fails if the disk has no space for derived files.
+func (l *Log) writeSnapshot(s *producerSnapshot) error {
+	if err := l.shared.Reserve.AdmitBackground(); err != nil || s == nil {
+		return err
+	}
+	return l.writeDerivedFile(offsetName(l.dir, s.end, producersSuffix), s.encode())
+}
+
 // seal writes a rolled segment's producer snapshot and index. The caller must hold maintenanceMu. The snapshot is
 // written first, because an index without a snapshot would make recovery replay sealed segments.
 func (l *Log) seal(p *pendingSeal, epochs epochTable) error {
-	if err := l.shared.Reserve.AdmitBackground(); err != nil {
-		return err
-	}
-	if err := l.writeDerivedFile(offsetName(l.dir, p.end, producersSuffix), p.snapshot); err != nil {
+	if err := l.writeSnapshot(p.snapshot); err != nil {
 		return err
 	}
 	switch err := l.checkpoints.completeIndex(p.segment); {
@@ -114,10 +143,10 @@ func (l *Log) seal(p *pendingSeal, epochs epochTable) error {
 		l.noteOwnWrite(p.segment)
 		_ = l.withFile(p.segment, func(f vfs.File) error { return f.Truncate(size) })
 	}
-	if err := l.syncDir(); err != nil {
+	if err := l.syncDir(); err != nil || p.snapshot == nil {
 		return err
 	}
-	return l.dropSnapshots(p.end)
+	return l.dropSnapshots(p.snapshot.end)
 }
 
 // writeIndex writes the index file of a segment whose index is in memory.
@@ -183,7 +212,8 @@ func (l *Log) dropSnapshots(newest ids.Offset) error {
 		return err
 	}
 	kept, commit := 0, l.Commit()
-	survivesTruncation := commit == 0    // only replicated logs have a commit offset
+	// Only replicated logs are truncated. They have a commit offset, unless a crash has lost it.
+	survivesTruncation := commit == 0 && (l.replicated == nil || !l.replicated())
 	commit = max(commit, l.LastStable()) // it stops advancing if the log is no longer replicated
 	for i := len(entries) - 1; i >= 0; i-- {
 		off, ok := parseOffsetName(entries[i].Name, producersSuffix)

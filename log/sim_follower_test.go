@@ -50,6 +50,7 @@ type simRecord struct {
 	epoch    ids.LeaderEpoch
 	producer int64
 	sequence int32
+	id       string // if it is set, the record has no producer
 }
 
 func TestSimFollower(t *testing.T) {
@@ -60,6 +61,7 @@ func TestSimFollower(t *testing.T) {
 			s.config = Config{
 				SegmentBytes: 500, IndexIntervalBytes: 150, Compact: seed%3 != 0, DeleteRetention: time.Second,
 				Delete: seed%3 != 1, RetentionBytes: 1500, RetentionAge: 10 * time.Minute,
+				IDWindow: 1000 * time.Hour,
 			}
 			s.leader, s.follower = &simNode{}, &simNode{}
 			s.open(s.leader, vfstest.NewMem())
@@ -101,11 +103,14 @@ func (s *followerSim) open(n *simNode, disk *vfstest.Mem) {
 		s.must(n.Close(false))
 	}
 	n.disk, n.e, n.Log = disk, e, e.open()
+	n.replicated = func() bool { return true }
 }
 
 func (s *followerSim) step() {
 	n := []*simNode{s.leader, s.follower}[s.rnd.IntN(2)]
 	switch p := s.rnd.IntN(100); {
+	case p < 10:
+		s.appendWithID()
 	case p < 35:
 		s.append()
 	case p < 50:
@@ -147,6 +152,7 @@ func (s *followerSim) step() {
 		s.link = linkRemoved
 		if f := s.follower; s.runOrCrash(f, f.Drop) {
 			f.Log = f.e.open()
+			f.replicated = s.leader.replicated
 			s.require(f.Bounds().End == 0, "a dropped log has records")
 		}
 	}
@@ -223,6 +229,29 @@ func (s *followerSim) append() {
 	in.Epoch = s.epoch
 	_, err := s.leader.Append(in)
 	s.must(err)
+}
+
+// appendWithID writes one of a few IDs. It must be stored exactly if the history lacks it.
+func (s *followerSim) appendWithID() {
+	n, now := s.rnd.IntN(25), s.leader.e.now
+	in := idRecord{id: fmt.Sprint(n), key: fmt.Sprint(n), timestamp: now.UnixMilli() - int64(n%2)}
+	if n%3 != 0 {
+		in.value = "once"
+	}
+	batch := in.input(s.t, now)
+	batch.Epoch = s.epoch
+	res, err := s.leader.Append(batch)
+	s.must(err)
+	i := slices.IndexFunc(s.history, func(r simRecord) bool { return r.id == in.id })
+	s.require(res.Duplicate == (i >= 0) && !res.Reused, "got %+v for the ID %s, which the history has at %d", res, in.id, i)
+	if i >= 0 {
+		s.require(res.Base == ids.Offset(i), "got %+v for the record at %d", res, i)
+		return
+	}
+	s.history = append(s.history, simRecord{
+		testRecord: testRecord{int64(len(s.history)), in.timestamp, in.key, in.value, in.value == ""},
+		epoch:      s.epoch, producer: recordbatch.NoProducerID, id: in.id,
+	})
 }
 
 // maintain advances n's clock and runs retention and compaction, possibly with a crash.
@@ -336,6 +365,16 @@ func (s *followerSim) check(n *simNode) {
 	if b.End < s.commit {
 		return // the batches that replace those in the gaps have not arrived yet
 	}
+	remembered := 0
+	for _, r := range s.history[:b.End] {
+		if r.id != "" {
+			e := n.producers.recordIDs.find(NewRecordID(r.id, []byte(r.Key), nil).Hash)
+			s.require(e != nil && e.offset == ids.Offset(r.Offset), "the ID of %+v has the entry %+v", r, e)
+			remembered++
+		}
+	}
+	s.require(n.RecordIDs() == remembered, "the log has %d IDs, want %d", n.RecordIDs(), remembered)
+	delete(sequences, recordbatch.NoProducerID)
 	for id, want := range sequences {
 		p := n.producers.byID[id]
 		s.require(p != nil && p.lastSeq == want, "producer %d is %+v, want sequence %d", id, p, want)

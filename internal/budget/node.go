@@ -72,6 +72,7 @@ const (
 	Replay
 	TieredStorage
 	Producers
+	RecordIDs
 	GroupMembers
 	CommittedOffsets
 	Queues
@@ -108,6 +109,7 @@ var components = [NumComponents]struct {
 	Replay:            {"replay", responses},
 	TieredStorage:     {"tiered_storage", responses},
 	Producers:         {"producers", state},
+	RecordIDs:         {"record_ids", state},
 	GroupMembers:      {"group_members", state},
 	CommittedOffsets:  {"committed_offsets", state},
 	Queues:            {"queues", state},
@@ -180,6 +182,14 @@ func NewNode(total int64) *Node {
 	}
 	for c := range NumComponents {
 		s, minLimit := components[c].share, c.minLimit(total)
+		if c == RecordIDs {
+			// A sender fills this component merely by writing, and other leaders add their IDs beyond the limit. It gets half
+			// of the usual part, so that the others keep memory. A reservation would cost the nodes that store no IDs,
+			// so only the minimums of its accounts protect it from the others.
+			elastic := func(used int64) int64 { return n.componentLimit(s, used) / 2 }
+			n.components[c] = &Budget{parent: n.shares[s], limit: Unlimited, elastic: elastic}
+			continue
+		}
 		b := &Budget{parent: n.shares[s], limit: Unlimited, reserved: reservedPercent * n.onePercent}
 		b.elastic = func(used int64) int64 { return max(b.reserved+n.componentLimit(s, used-b.reserved), minLimit) }
 		n.components[c] = b

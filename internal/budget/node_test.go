@@ -16,7 +16,11 @@ const (
 func TestComponentsBorrowOnIdleNode(t *testing.T) {
 	want := [numShares]int64{connections: 16, requests: 16, responses: 16, state: 23, metadata: 10, evictable: 59}
 	for c := range NumComponents {
-		if got := fill(NewNode(testTotal).Share(c)) / testPercent; c.String() == "" || got < want[components[c].share] {
+		least := want[components[c].share]
+		if c == RecordIDs {
+			least /= 2
+		}
+		if got := fill(NewNode(testTotal).Share(c)) / testPercent; c.String() == "" || got < least {
 			t.Errorf("component %d (%v) can use %d %% of an idle node", c, c, got)
 		}
 	}
@@ -39,7 +43,11 @@ func TestOverdrawnComponentDoesNotStarveOthers(t *testing.T) {
 			t.Errorf("%v must deny and count growth, and only growth", full)
 		}
 		for c := range NumComponents {
-			if c != full && !n.Share(c).TryAcquire(reservedPercent*testPercent) {
+			other, bytes := n.Share(c), int64(reservedPercent*testPercent)
+			if c == RecordIDs { // it relies on the minimum of an account
+				other, bytes = other.For(Owner{Tenant: "t"}), bytes/2
+			}
+			if c != full && !other.TryAcquire(bytes) {
 				t.Errorf("%v took the reservation of %v", full, c)
 			}
 		}
@@ -117,5 +125,12 @@ func TestChargingDoesNotAllocate(t *testing.T) {
 		}
 	}); allocs != 0 || b.Denied() != 0 {
 		t.Errorf("%v allocations, %d denials", allocs, b.Denied())
+	}
+}
+
+func TestRecordIDsLeaveMemoryForOtherState(t *testing.T) {
+	n := NewNode(testTotal)
+	if used, left := fill(n.Share(RecordIDs)), n.Share(Queues).Available(); left < used {
+		t.Errorf("record IDs use %d bytes, and leave %d for queues", used, left)
 	}
 }

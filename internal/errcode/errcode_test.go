@@ -13,6 +13,7 @@ import (
 // aliasKinds are Felix-specific kinds that reuse the Kafka code of another kind.
 var aliasKinds = map[errcode.Kind]bool{
 	errcode.LeadershipLost: true, errcode.Overloaded: true, errcode.Draining: true, errcode.MalformedBatch: true,
+	errcode.IDReused: true,
 }
 
 func TestEveryKindHasNameAndKafkaCode(t *testing.T) {
@@ -75,7 +76,7 @@ func TestEveryKindHasValidNativeCode(t *testing.T) {
 		if f.Code < 1 || f.Code > 16 || f.Retry < 1 || f.Retry > 5 {
 			t.Errorf("%v: code %d, class %d", k, f.Code, f.Retry)
 		}
-		if (f.Reason != "") != (f.Code == shardUnavailable || f.Code == overloaded) {
+		if (f.Reason != "") != (f.Code == shardUnavailable || f.Code == overloaded || k == errcode.IDReused) {
 			t.Errorf("%v: code %d with reason %q", k, f.Code, f.Reason)
 		}
 	}

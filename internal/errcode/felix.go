@@ -82,6 +82,7 @@ var felixTable = [kindCount]Felix{
 	StaleClaim:                   {felixStaleClaim, retryNow, ""},
 	Unacknowledged:               {felixUnacknowledged, retryOutcomeUnknown, ""},
 	OffsetMismatch:               {felixInvalidRequest, retryFatal, ""},
+	IDReused:                     {felixInvalidRequest, retryFatal, "id_reused"},
 	Revoked:                      {felixRevoked, retryFatal, ""},
 }
 

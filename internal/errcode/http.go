@@ -24,6 +24,8 @@ func (k Kind) HTTP() HTTP {
 		return HTTP{http.StatusRequestEntityTooLarge, "too_large"}
 	case k == OffsetOutOfRange:
 		return HTTP{http.StatusRequestedRangeNotSatisfiable, "offset_out_of_range"}
+	case k == IDReused:
+		return HTTP{http.StatusUnprocessableEntity, "id_reused"}
 	case k == ThrottlingQuotaExceeded, k == LimitExceeded:
 		return HTTPQuotaExceeded
 	case native.Retry == retryOutcomeUnknown:

@@ -125,6 +125,7 @@ const (
 	BatchDeferred       // a batch may have overtaken an earlier one of its producer, and was not written
 	FetchTimedOut       // a held fetch could not read its records in time
 	MalformedBatch      // a producer's compressed records cannot be decompressed, or have the wrong offsets
+	IDReused            // a record has the ID of an earlier one, but another value
 	kindCount
 )
 
@@ -253,6 +254,7 @@ var table = [kindCount]Info{
 	BatchDeferred:                {"batch_deferred", 6, true},
 	FetchTimedOut:                {"fetch_timed_out", 7, true},
 	MalformedBatch:               {"malformed_batch", -1, false},
+	IDReused:                     {"id_reused", 87, false},
 }
 
 // Info returns the description of k, or that of Internal if k is out of range.

@@ -48,6 +48,7 @@ type Builder struct {
 	start   int      // position of the batch in dst
 	scratch *scratch // the records, if they are to be compressed
 	header  Header
+	hasBase bool // header.BaseTimestamp is set
 	err     error
 }
 
@@ -99,6 +100,10 @@ func (b *Builder) Size() int {
 	return len(b.dst) - b.start
 }
 
+// SetBaseTimestamp sets the time to which the records' timestamps are relative, which otherwise is that of the first
+// record. It must precede that record.
+func (b *Builder) SetBaseTimestamp(ms int64) { b.header.BaseTimestamp, b.hasBase = ms, true }
+
 // Append copies a record into the batch at the next offset. A nil key, value or header value is encoded as null. If
 // the size or timestamp delta overflows, Build returns the error.
 func (b *Builder) Append(timestamp int64, key, value []byte, headers ...RecordHeader) {
@@ -119,8 +124,8 @@ func (b *Builder) AppendBody(timestamp int64, body []byte) {
 // beginRecord returns the buffer and the timestamp delta for the next record, or sets b.err.
 func (b *Builder) beginRecord(timestamp int64) (to *[]byte, delta int64) {
 	h := &b.header
-	if h.RecordCount == 0 {
-		h.BaseTimestamp = timestamp
+	if !b.hasBase {
+		b.SetBaseTimestamp(timestamp)
 	}
 	delta = timestamp - h.BaseTimestamp
 	if (delta < 0) != (timestamp < h.BaseTimestamp) || h.RecordCount == math.MaxInt32 {

@@ -42,6 +42,9 @@ var topicConfigs = []ConfigDef{
 	boolDef("errors.deadletterqueue.group.enable", func(c *TopicConfig) *bool { return &c.AcceptsDeadLetters },
 		"Whether share groups and queues may use this topic as their dead-letter topic."),
 	consistencyDef(),
+	sinceVersion(3, longDef(IDWindowMs, "3600000", 0, func(c *TopicConfig) *int64 { return &c.IDWindowMs },
+		"How long a partition remembers the ID of a record, so that a repeated write is stored once; 0 disables IDs.",
+		Synonym{Name: IDWindowMs})),
 	sinceVersion(3, longDef(RetentionJobsBytes, "1073741824", -1, func(c *TopicConfig) *int64 { return &c.JobBytes },
 		"How many bytes of expired records a partition keeps from its oldest unfinished job on; -1 means no limit. "+
 			"The default becomes 0 once a retention time is set for the topic, the cluster or the nodes.",

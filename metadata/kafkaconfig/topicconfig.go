@@ -24,6 +24,9 @@ const BuiltInRetentionMs = 604_800_000
 // RetentionJobsBytes is the topic config that limits the expired records which are kept for unfinished jobs.
 const RetentionJobsBytes = "felix.retention.jobs.bytes"
 
+// IDWindowMs is the topic config that sets how long the IDs of records are remembered.
+const IDWindowMs = "felix.id.window.ms"
+
 // TopicConfig holds a topic's parsed configs. It is immutable once it is part of an Image. Durations are in
 // milliseconds. As in Kafka, some configs use -1 or math.MaxInt64 for unlimited.
 type TopicConfig struct {
@@ -79,6 +82,7 @@ type TopicConfig struct {
 	// These report that someone has set RetentionMs or JobBytes, even if to its built-in value.
 	RetentionMsSet, JobBytesSet bool
 
+	IDWindowMs  int64       // felix.id.window.ms; 0 disables record IDs
 	Consistency Consistency // felix.consistency; see Consistency.Resolve for the default
 }
 
