@@ -87,7 +87,7 @@ func (w *writePath) queueAndAcknowledge(p *Publication) {
 	c := detachedPool.Get().(*Publication)
 	*c = Publication{
 		Shard: p.Shard, Batch: p.Batch, Records: p.Records, Bytes: p.Bytes, Expected: p.Expected,
-		Caller: p.Caller, mode: p.mode, charged: p.charged, detached: true,
+		Caller: p.Caller, KeepTimestamps: p.KeepTimestamps, mode: p.mode, charged: p.charged, detached: true,
 	}
 	c.Shard.term.DeferHandover()
 	if status := w.scheduler.Submit(c.initRequest(), 0); status != admission.Queued {

@@ -207,6 +207,7 @@ func logConfig(c *kafkaconfig.TopicConfig) log.Config {
 		MinCompactionLag:   milliseconds(c.MinCompactionLagMs),
 		MaxCompactionLag:   milliseconds(c.MaxCompactionLagMs),
 		MinCleanableRatio:  c.MinCleanableDirtyRatio,
+		IDWindow:           milliseconds(c.IDWindowMs),
 		IndexIntervalBytes: int(c.IndexIntervalBytes),
 		Preallocate:        c.Preallocate,
 		SyncAge:            syncAge,

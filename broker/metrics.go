@@ -27,6 +27,7 @@ type metrics struct {
 
 	holds, holdsRejected, leaseRejections prometheus.Counter
 	rebuilds, proposalFailures            prometheus.Counter
+	recordIDs                             recordIDMetrics
 	holdSeconds                           prometheus.Histogram
 
 	messages, bytes  *prometheus.CounterVec
@@ -36,6 +37,20 @@ type metrics struct {
 	overflow         prometheus.Counter
 	mu               sync.RWMutex
 	tenants          map[string]*tenantMetrics
+}
+
+// recordIDMetrics counts the records with IDs, by outcome.
+type recordIDMetrics struct{ stored, duplicate, reused, limited prometheus.Counter }
+
+func newRecordIDMetrics(f promauto.Factory) recordIDMetrics {
+	v := f.NewCounterVec(prometheus.CounterOpts{
+		Name: "felix_broker_record_id_writes_total",
+		Help: "Records with an ID, by outcome: stored, duplicate, reused (with another value) or limit_exceeded.",
+	}, []string{"outcome"})
+	return recordIDMetrics{
+		stored: v.WithLabelValues("stored"), duplicate: v.WithLabelValues("duplicate"),
+		reused: v.WithLabelValues("reused"), limited: v.WithLabelValues("limit_exceeded"),
+	}
 }
 
 type tenantMetrics struct {
@@ -70,6 +85,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 			"busy (rejected).",
 	}, []string{"kind"})
 	return &metrics{
+		recordIDs:           newRecordIDMetrics(f),
 		decompressNormal:    decompressed.WithLabelValues("normal"),
 		decompressHighRatio: decompressed.WithLabelValues("high_ratio"),
 		decompressBusy:      decompressed.WithLabelValues("busy"),

@@ -20,7 +20,14 @@ func (s *Shard) appendNative(p *Publication) (log.AppendResult, error) {
 		return log.AppendResult{}, err
 	}
 	p.timestampMs = s.b.opts.LatestNow().UnixMilli()
-	recordbatch.SetTimestamps(batch, p.timestampMs, topic.Config.LogAppendTime)
+	switch {
+	case p.IDs != nil:
+		return s.appendWithIDs(p, topic.Config)
+	case p.keepsTimestamps(topic.Config):
+		p.timestampMs = 0
+	default:
+		recordbatch.SetTimestamps(batch, p.timestampMs, topic.Config.LogAppendTime)
+	}
 	if p.Producer != 0 {
 		recordbatch.SetProducer(batch, recordbatch.Producer{
 			ID: int64(p.Producer), BaseSequence: log.NativeSequence(p.Sequence),

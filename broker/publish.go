@@ -9,14 +9,16 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/routing"
+	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 	"github.com/felixlog/felix/replica"
 )
 
 // PublishMode determines when a publish is acknowledged and what happens to it if the queue is full.
 type PublishMode uint8
 
-// Publish may override the requested mode. Idempotent and conditional publishes always use OnCommit. Other
+// Publish may override the requested mode. Publishes with IDs, a producer or a condition use OnCommit. Other
 // acknowledged publishes use OnCommit on a quorum or replicated stream and near the end of the node's lease, and
 // otherwise OnAccept on an ephemeral stream.
 const (
@@ -60,6 +62,13 @@ type Publication struct {
 	Expected ids.Offset
 	// Producer is the native idempotent producer ID, or 0 for none. Sequence is the batch's sequence number.
 	Producer, Sequence uint64
+	// IDs, if not nil, has one element for each record; see RequireRecordIDs. If the publish succeeds, Outcomes then has
+	// the result of each record, and the PublishResult has no other meaning. It excludes Producer and Expected.
+	IDs      []RecordID
+	Outcomes []RecordOutcome
+	// KeepTimestamps stores the timestamps of Batch, unless the topic uses LogAppendTime. They are validated like those
+	// of a Kafka producer, so Batch needs its checksum.
+	KeepTimestamps bool
 	// KeepIfHoldable returns ownership of Batch to the caller after a Holdable error, so that it can be published again.
 	KeepIfHoldable bool
 	// RequireInSync applies min.insync.replicas to an OnCommit publish to a durable stream.
@@ -89,7 +98,7 @@ type PublishResult struct {
 	// an OnCommit publish to a durable stream succeeded.
 	Offset    ids.Offset
 	Duplicate bool // the batch is a retry and was not written again
-	// TimestampMs is that of all records. It is 0 without an Offset, and for a duplicate.
+	// TimestampMs is that of all records. It is 0 without an Offset, for a duplicate, and if they were kept.
 	TimestampMs int64
 	// Err carries an errcode.Kind. After QuorumTimeout, LeadershipLost, Unacknowledged or StorageFailed, the batch
 	// may have been written. After *SequenceError, *OffsetMismatchError, ErrEphemeral, ErrEmptyBatch, ErrNoLeader,
@@ -118,14 +127,34 @@ func (b *Broker) Publish(p *Publication) {
 		}
 	}
 	// This cannot wait for the append, because an OnAccept publish is acknowledged once it is queued.
-	if p.HasHeaders {
-		limit := DelayLimit(s.Topic().Config, s.Durable(), b.opts.LatestNow().UnixMilli())
-		if err := limit.CheckBatch(p.Batch.Bytes()); err != nil {
+	if p.HasHeaders || p.KeepTimestamps {
+		if err := CheckTimes(s.Topic(), p.Batch.Bytes(), p.KeepTimestamps, b.opts.LatestNow().UnixMilli()); err != nil {
 			p.finish(err)
 			return
 		}
 	}
 	b.writes.admit(p)
+}
+
+// CheckTimes returns the error with which t rejects the delivery times of an uncompressed batch at nowMs. It checks the
+// timestamps too if they are to be kept; see Publication.KeepTimestamps.
+func CheckTimes(t *metadata.Topic, batch []byte, keepTimestamps bool, nowMs int64) error {
+	delays := DelayLimit(t.Config, t.Durable, nowMs)
+	if !keepTimestamps || t.Config.LogAppendTime {
+		return delays.CheckBatch(batch)
+	}
+	checked, err := recordbatch.Validate(batch, recordbatch.ValidateOptions{
+		BoundTimestamps: true, Now: nowMs, DelayLimit: delays,
+		TimestampBeforeMax: t.Config.TimestampBeforeMaxMs, TimestampAfterMax: t.Config.TimestampAfterMaxMs,
+	})
+	if err == nil && checked.FixMaxTimestamp {
+		return errcode.New(errcode.InvalidRequest, "broker: the batch's max timestamp is not that of its records")
+	}
+	return err
+}
+
+func (p *Publication) keepsTimestamps(cfg *kafkaconfig.TopicConfig) bool {
+	return p.KeepTimestamps && !cfg.LogAppendTime
 }
 
 // CheckAdmission returns an error if the shard lacks replicas, is read-only or is over a quota. A request that consists
@@ -163,14 +192,14 @@ func (s *Shard) countOverload(c *overloadMetrics, mode PublishMode) {
 // reset initializes p's internal state for a new call to Publish.
 func (p *Publication) reset() {
 	p.mode, p.charged, p.dup, p.reused, p.offset = p.effectiveMode(), false, false, false, ids.NoOffset
-	p.level = replica.Committed
+	p.level, p.Outcomes = replica.Committed, nil
 }
 
 // effectiveMode returns p.Mode, or the mode that the stream or the type of publish requires instead.
 func (p *Publication) effectiveMode() PublishMode {
 	switch {
-	case p.Producer != 0 || p.Expected != ids.NoOffset:
-		// Only the append can check the sequence or the expected offset, and the client needs that result.
+	case p.Producer != 0 || p.IDs != nil || p.Expected != ids.NoOffset:
+		// Only the append can check the sequence, the IDs or the expected offset, and the client needs that result.
 		return OnCommit
 	case p.Mode == FireAndForget:
 		return FireAndForget
@@ -200,6 +229,8 @@ func (s *Shard) checkPublishable(p *Publication) error {
 		return s.Topic().CheckWritable()
 	case p.Records <= 0 || p.Batch == nil:
 		return ErrEmptyBatch
+	case p.IDs != nil:
+		return s.checkIDs(p)
 	case p.Expected != ids.NoOffset && !s.Durable():
 		return ErrEphemeral
 	case p.Producer != 0 && !ownsProducer(p.Caller, p.Producer):
@@ -252,8 +283,8 @@ func (p *Publication) countSuccess(m *metrics) {
 	} else {
 		m.publishAccepted.Inc()
 	}
-	if !p.dup {
-		p.Shard.countPublished(int64(p.Records), int64(p.Bytes))
+	if stored := int64(p.storedRecords()); stored > 0 {
+		p.Shard.countPublished(stored, int64(p.Bytes)*stored/int64(p.Records))
 	}
 }
 

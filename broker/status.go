@@ -217,6 +217,10 @@ func (st *Status) registerMetrics(reg prometheus.Registerer) {
 		f.NewCounterFunc(prometheus.CounterOpts{Name: prefix + name + "_total", Help: help},
 			func() float64 { return float64(value()) })
 	}
+	f.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "felix_broker_record_id_usage_ratio",
+		Help: "Highest used part of a limit on record IDs, of a partition or of a user's memory. At 1, new IDs are rejected.",
+	}, st.maxRecordIDUsage)
 	gauge("lag_records", "Largest lag of any follower of the shards that this node leads.",
 		func() int64 { return st.Replication().MaxLag })
 	gauge("halted", "Followers that stopped because their committed records differ from this leader's.",

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"math"
 	"strings"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -52,16 +53,16 @@ func givenPartition(n *int64) (int32, error) {
 	return int32(*n), checkRange("partition", n, 0, metadata.MaxPartitions)
 }
 
-// givenRecord has the fields of a record that was read, and a delay.
+// givenRecord has the fields of a record that was read, a delay and an ID.
 type givenRecord struct {
-	Key, Value *string
-	KeyBytes   []byte `json:"key_base64"`
-	ValueBytes []byte `json:"value_base64"`
-	Headers    json.RawMessage
-	Partition  *int64
-	DelayMs    int64 `json:"delay_ms"`
-	// The leader assigns these two anew.
-	Offset      int64
+	Key, Value  *string
+	KeyBytes    []byte `json:"key_base64"`
+	ValueBytes  []byte `json:"value_base64"`
+	Headers     json.RawMessage
+	Partition   *int64
+	DelayMs     int64 `json:"delay_ms"`
+	ID          *string
+	Offset      int64 // the leader assigns it anew
 	TimestampMs int64 `json:"timestamp_ms"`
 }
 
@@ -94,13 +95,20 @@ func parseRecords(body []byte, nowMs int64, reserve func() error) (records []*ne
 		partition, partitionErr := givenPartition(given.Partition)
 		headers, headersErr := parseHeaders(given.Headers, reserve)
 		delayErr := checkRange("delay_ms", &given.DelayMs, 0, maxDuration.Milliseconds())
-		if err := cmp.Or(keyErr, valueErr, partitionErr, headersErr, delayErr); err != nil {
+		timestampErr := checkRange("timestamp_ms", &given.TimestampMs, recordbatch.NoTimestamp, math.MaxInt64)
+		idErr := checkExplicitID(given.ID, records)
+		if err := cmp.Or(keyErr, valueErr, partitionErr, headersErr, delayErr, timestampErr, idErr); err != nil {
 			return err
 		}
 		if given.DelayMs > 0 {
 			headers = append(headers, deliveryHeader(nowMs+given.DelayMs))
 		}
-		records = append(records, &newRecord{key: key, value: value, headers: headers, partition: partition})
+		// A 0 is more likely an unset field than a time in 1970, at which retention would delete the record at once.
+		r := &newRecord{key: key, value: value, headers: headers, partition: partition, givenMs: max(given.TimestampMs, 0)}
+		if given.ID != nil {
+			r.setID(*given.ID)
+		}
+		records = append(records, r)
 		return nil
 	})
 	return decodedRecords(records, err)
@@ -134,6 +142,7 @@ func parseHeaders(text []byte, reserve func() error) (headers []recordbatch.Reco
 type confluentRecord struct {
 	Key, Value json.RawMessage
 	Partition  *int64
+	ID         json.RawMessage
 	foreignFields
 }
 
@@ -174,6 +183,10 @@ func parseBatch(body []byte, isBinary bool, reserve func() error) (records []*ne
 		value, valueErr := embeddedBytes(given.Value, isBinary)
 		if cmp.Or(keyErr, valueErr) != nil {
 			return invalidf("the key and value must be base64 strings or null")
+		}
+		if given.ID != nil && string(given.ID) != "null" { // the sender would rely on a check that is not made
+			return invalidf("Confluent's format has no id: set the header %s, or use POST /topics/TOPIC/batch",
+				idempotencyHeader)
 		}
 		partition, err := givenPartition(given.Partition)
 		if err = cmp.Or(err, given.check()); err == nil {

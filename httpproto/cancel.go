@@ -19,6 +19,7 @@ type cancelRequest struct {
 	Partition   *int64 `json:"partition"`
 	Offset      *int64 `json:"offset"`
 	TimestampMs *int64 `json:"timestamp_ms"`
+	Duplicate   bool   `json:"duplicate"` // has no effect; the response to a write may have it
 }
 
 func (r *cancelRequest) validate() error {

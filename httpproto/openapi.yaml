@@ -26,6 +26,7 @@ paths:
         - {name: delay_ms, in: query, schema: {type: integer, minimum: 0}, description: Queues deliver the job after this time.}
         - {name: tombstone, in: query, schema: {type: boolean}, description: Stores a null value. The body must be empty.}
         - {name: topic_id, in: query, schema: {$ref: "#/components/schemas/TopicID"}}
+        - $ref: "#/components/parameters/idempotencyKey"
       requestBody: {$ref: "#/components/requestBodies/Value"}
       responses:
         "200":
@@ -40,6 +41,7 @@ paths:
       parameters:
         - $ref: "#/components/parameters/topic"
         - {name: topic_id, in: query, schema: {$ref: "#/components/schemas/TopicID"}}
+        - $ref: "#/components/parameters/idempotencyKey"
       requestBody:
         required: true
         content:
@@ -65,7 +67,16 @@ paths:
                       partition: {type: integer, minimum: 0}
                       delay_ms: {type: integer, format: int64, minimum: 0}
                       offset: {type: integer, format: int64, description: Ignored.}
-                      timestamp_ms: {type: integer, format: int64, description: Ignored.}
+                      timestamp_ms:
+                        type: integer
+                        format: int64
+                        minimum: -1
+                        description: Kept if it is positive, unless the topic uses LogAppendTime. The default is the time of the write.
+                      id:
+                        type: string
+                        minLength: 1
+                        maxLength: 255
+                        description: Stores the record once, like Idempotency-Key. Set it on every record, up to 1,000, or on none.
       responses:
         "200": {$ref: "#/components/responses/Batch"}
         "500": {$ref: "#/components/responses/Batch"}
@@ -78,6 +89,7 @@ paths:
       parameters:
         - $ref: "#/components/parameters/topic"
         - {name: topic_id, in: query, schema: {$ref: "#/components/schemas/TopicID"}}
+        - $ref: "#/components/parameters/idempotencyKey"
       requestBody: {$ref: "#/components/requestBodies/Batch"}
       responses:
         "200": {$ref: "#/components/responses/Batch"}
@@ -92,6 +104,7 @@ paths:
         - $ref: "#/components/parameters/topic"
         - $ref: "#/components/parameters/partition"
         - {name: topic_id, in: query, schema: {$ref: "#/components/schemas/TopicID"}}
+        - $ref: "#/components/parameters/idempotencyKey"
       requestBody: {$ref: "#/components/requestBodies/Batch"}
       responses:
         "200": {$ref: "#/components/responses/Batch"}
@@ -202,6 +215,7 @@ paths:
                 partition: {type: integer, minimum: 0}
                 offset: {type: integer, format: int64, minimum: 0}
                 timestamp_ms: {type: integer, format: int64, description: "If the record has another, the request fails with timestamp_mismatch."}
+                duplicate: {type: boolean, description: Ignored.}
       responses:
         "200":
           description: The outcome. A running job is unchanged.
@@ -440,6 +454,13 @@ components:
     queue: {name: queue, in: path, required: true, schema: {type: string, maxLength: 255}, example: workers}
     cache: {name: cache, in: path, required: true, schema: {type: string}, example: sessions}
     key: {name: key, in: path, required: true, schema: {type: string}, example: alice}
+    idempotencyKey:
+      name: Idempotency-Key
+      in: header
+      schema: {type: string, minLength: 1, maxLength: 257}
+      description: >-
+        An ID of 1 to 255 bytes, with or without quotes. A repeat within the topic's felix.id.window.ms stores nothing, and returns
+        the first position. In a batch without IDs, each record gets the ID KEY/INDEX. It is ignored if the topic cannot check IDs.
     ifMatch: {name: If-Match, in: header, schema: {type: string}, description: Applies the change only if the key has this ETag.}
 
   headers:
@@ -561,7 +582,7 @@ components:
       description: After outcome_unknown or partially_stored, a write may have been applied. After any other code, it was not.
       enum: [invalid_request, unauthenticated, forbidden, not_found, key_not_found, method_not_allowed, stale_receipt,
              precondition_failed, too_large, unsupported_media_type, offset_out_of_range, quota_exceeded, overloaded,
-             unavailable, outcome_unknown, partially_stored, timestamp_mismatch, log_replaced]
+             unavailable, outcome_unknown, partially_stored, timestamp_mismatch, log_replaced, id_reused]
     TopicID:
       type: string
       format: uuid
@@ -581,6 +602,7 @@ components:
         partition: {type: integer}
         offset: {type: integer, format: int64, nullable: true, description: Null if the topic is only in memory.}
         timestamp_ms: {type: integer, format: int64, description: "Absent in Confluent's format, and without an offset."}
+        duplicate: {type: boolean, description: "Whether the record was already stored. Absent unless its ID was checked, and in Confluent's format."}
     Record:
       type: object
       description: A key, value or header that is not UTF-8, or has control characters, is in the field with the suffix _base64 instead.

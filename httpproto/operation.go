@@ -56,6 +56,9 @@ type operation struct {
 
 	Batch        []byte
 	PayloadBytes int
+	// These are as in broker.Publication, and require metadata version 3.
+	IDs            []broker.RecordID
+	KeepTimestamps bool
 
 	Offset ids.Offset // or one of the negative offsets of a read
 	TimeMs int64
@@ -89,6 +92,8 @@ type result struct {
 	History string
 	// Diverged means that nothing was read, because the log differs from operation.History from Offset on.
 	Diverged bool
+	// Published has one element for each of operation.IDs.
+	Published []broker.RecordOutcome
 }
 
 type outcome struct{ Err error }
@@ -305,9 +310,11 @@ func (s *Server) execute(ctx context.Context, req *request) (result, error) {
 		return result{}, shard.CheckAdmission()
 	case opPublish, opPublishAdmitted:
 		caller := &broker.Caller{Tenant: req.Tenant, Incarnation: req.Incarnation, Principal: req.Principal}
-		offset, timestampMs, err := s.opts.Router.PublishLocally(ctx, caller, shard, op.Batch, op.PayloadBytes,
-			op.Kind == opPublishAdmitted)
-		return result{Offset: offset, TimestampMs: timestampMs}, err
+		offset, timestampMs, outcomes, err := s.opts.Router.PublishLocally(ctx, caller, shard, op.Batch, op.PayloadBytes,
+			route.PublishRules{
+				RequireInSync: true, Admitted: op.Kind == opPublishAdmitted, KeepTimestamps: op.KeepTimestamps, IDs: op.IDs,
+			})
+		return result{Offset: offset, TimestampMs: timestampMs, Published: outcomes}, err
 	case opRead:
 		if op.findsJob() {
 			return s.findJob(ctx, op, shard)

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -39,7 +38,10 @@ type newRecord struct {
 	key, value []byte
 	headers    []recordbatch.RecordHeader
 	partition  int32
+	id         string // empty for none; see setID
+	givenMs    int64  // the timestamp that the sender has chosen, or 0
 
+	duplicate   bool
 	offset      ids.Offset // NoOffset in a topic that is only in memory
 	timestampMs int64      // 0 if unknown
 	err         error
@@ -72,13 +74,20 @@ func produceOne(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
+	if id, err := c.idempotencyKey(t); err != nil {
+		return response{}, err
+	} else if id != "" {
+		r.setID(id)
+	}
 	switch {
 	case c.query.Has("partition"):
 		r.partition, err = c.checkPartition(t, int64(r.partition))
+	case r.key == nil && r.id != "":
+		r.partition = broker.PartitionOfID(t, r.id)
 	case r.key == nil:
 		r.partition = c.anyPartition(t)
 	default:
-		r.partition = partitionOfKey(t, r.key)
+		r.partition = broker.PartitionOfKey(t, r.key)
 	}
 	if err == nil {
 		r.value, err = c.body(batchLimit(t))
@@ -114,14 +123,6 @@ func (c *call) rejectConfluentType() error {
 	return nil
 }
 
-// partitionOfKey applies the topic's partitioner.
-func partitionOfKey(t *metadata.Topic, key []byte) int32 {
-	if t.Routing == metadata.RoutingMurmur2 {
-		return kafkaPartition(t, key)
-	}
-	return broker.Route(t, key, true)
-}
-
 func kafkaPartition(t *metadata.Topic, key []byte) int32 {
 	return int32(routing.Kafka(key, uint32(len(t.Partitions))))
 }
@@ -135,13 +136,18 @@ type position struct {
 	Partition   int32  `json:"partition"`
 	Offset      *int64 `json:"offset"`
 	TimestampMs int64  `json:"timestamp_ms,omitempty"`
+	Duplicate   *bool  `json:"duplicate,omitempty"` // only if the record's ID was checked
 }
 
 func (r *newRecord) position() position {
 	if r.err != nil || r.offset == ids.NoOffset {
 		return position{Partition: r.partition}
 	}
-	return position{r.partition, new(int64(r.offset)), r.timestampMs}
+	p := position{Partition: r.partition, Offset: new(int64(r.offset)), TimestampMs: r.timestampMs}
+	if r.id != "" {
+		p.Duplicate = &r.duplicate
+	}
+	return p
 }
 
 // recordInQuery returns a record without its value.
@@ -185,10 +191,15 @@ func (c *call) anyPartition(t *metadata.Topic) int32 {
 // stored none.
 func (c *call) publish(op operation, t *metadata.Topic, records []*newRecord) error {
 	byPartition, total, stored := map[int32][]*newRecord{}, 0, recordbatch.HeaderSize
-	delays := broker.DelayLimit(t.Config, t.Durable, c.s.opts.ClusterNow().UnixMilli())
+	nowMs := c.s.opts.ClusterNow().UnixMilli()
+	// A leader of 0.3.0 would reject operation.KeepTimestamps.
+	keepsTimestamps := c.s.opts.Broker.Image().MetadataVersion() >= metadata.MetadataV3 && !t.Config.LogAppendTime
 	for i, r := range records {
-		if err := r.check(t, &delays); err != nil {
-			reason := strings.TrimPrefix(errcode.ClientMessage(err), "record 0: ") // a delay is checked in a batch of one
+		if !keepsTimestamps {
+			r.givenMs = 0
+		}
+		if err := r.check(t, nowMs); err != nil {
+			reason := strings.TrimPrefix(errcode.ClientMessage(err), "record 0: ") // times are checked in a batch of one
 			return errcode.Newf(errcode.Of(err), "record %d: %s", i, reason)
 		}
 		stored += r.maxStoredBytes()
@@ -228,23 +239,23 @@ func (c *call) publish(op operation, t *metadata.Topic, records []*newRecord) er
 }
 
 // check returns the error with which a leader would reject r.
-func (r *newRecord) check(t *metadata.Topic, delays *recordbatch.DelayLimit) error {
+func (r *newRecord) check(t *metadata.Topic, nowMs int64) error {
 	switch {
 	case r.maxStoredBytes() > batchLimit(t)-recordbatch.HeaderSize:
 		return errcode.Newf(errcode.BatchTooLarge, "its %d bytes and its overhead exceed the topic's "+
 			"max.message.bytes, or the limit of %d", r.payloadBytes(), maxValueBytes)
 	case r.key == nil && t.Config.CleanupCompact:
 		return invalidf("a compacted topic requires a key")
-	case len(r.headers) == 0 || !delays.Enabled:
+	case r.givenMs == 0 && (len(r.headers) == 0 || !broker.DelayLimit(t.Config, t.Durable, nowMs).Enabled):
 		return nil
 	}
 	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{})
-	b.Append(delays.Now, nil, nil, r.headers...)
+	b.Append(cmp.Or(r.givenMs, nowMs), nil, nil, r.headers...)
 	batch, err := b.Build()
 	if err != nil {
 		return err
 	}
-	return delays.CheckBatch(batch)
+	return broker.CheckTimes(t, batch, r.givenMs != 0, nowMs)
 }
 
 // admit asks the leader of each partition whether it can be written. It stores nothing.
@@ -268,33 +279,63 @@ var errNotAttempted = errcode.New(errcode.NotReady, "not stored, because an earl
 
 // publishInOrder stores the records of one partition, in batches of up to limit bytes.
 func (c *call) publishInOrder(op operation, limit int, records []*newRecord) {
+	maxRecords := len(records)
+	if records[0].id != "" {
+		maxRecords = broker.MaxIDsPerPublication
+	}
+	// No retry can store a record whose ID is reused, so the records after it keep their order anyway.
+	failed := func(r *newRecord) bool { return r.err != nil && errcode.Of(r.err) != errcode.IDReused }
 	for len(records) > 0 {
 		n, size := 0, recordbatch.HeaderSize
-		for ; n < len(records) && size+records[n].maxStoredBytes() <= limit; n++ {
+		for ; n < min(len(records), maxRecords) && size+records[n].maxStoredBytes() <= limit; n++ {
 			size += records[n].maxStoredBytes()
 		}
-		b, now := recordbatch.NewBuilder(make([]byte, 0, size), recordbatch.BuilderOptions{}), time.Now().UnixMilli()
-		op.PayloadBytes = 0
-		for _, r := range records[:n] {
-			b.Append(now, r.key, r.value, r.headers...)
-			op.PayloadBytes += r.payloadBytes()
-		}
-		var res result
-		var err error
-		if op.Batch, err = b.Build(); err == nil {
-			res, err = c.run(records[0].partition, op)
-		}
-		for i, r := range records[:n] {
-			r.err, r.offset, r.timestampMs = err, res.Offset, res.TimestampMs
-			if res.Offset != ids.NoOffset {
-				r.offset += ids.Offset(i)
-			}
-		}
-		if records = records[n:]; err != nil {
-			for _, r := range records {
+		batch, rest := records[:n], records[n:]
+		c.publishOneBatch(op, batch, size)
+		if slices.ContainsFunc(batch, failed) {
+			for _, r := range rest {
 				r.err = errNotAttempted
 			}
 			return
+		}
+		records = rest
+	}
+}
+
+// publishOneBatch stores records of one partition with one operation, and sets their outcomes. Their batch has at most
+// size bytes.
+func (c *call) publishOneBatch(op operation, records []*newRecord, size int) {
+	b := recordbatch.NewBuilder(make([]byte, 0, size), recordbatch.BuilderOptions{})
+	nowMs := c.s.opts.ClusterNow().UnixMilli()
+	for _, r := range records {
+		r.timestampMs = cmp.Or(r.givenMs, nowMs)
+		b.Append(r.timestampMs, r.key, r.value, r.headers...)
+		op.PayloadBytes += r.payloadBytes()
+		op.KeepTimestamps = op.KeepTimestamps || r.givenMs != 0
+	}
+	op.IDs = recordIDs(records)
+	var res result
+	var err error
+	if op.Batch, err = b.Build(); err == nil {
+		res, err = c.run(records[0].partition, op)
+	}
+	if err == nil && len(res.Published) != len(op.IDs) {
+		err = errNoResponse
+	}
+	for i, r := range records {
+		switch {
+		case err != nil:
+			r.err = err
+		case r.id != "":
+			o := res.Published[i]
+			r.err, r.offset, r.timestampMs, r.duplicate = o.Err, o.Offset, o.TimestampMs, o.Duplicate
+		case res.Offset == ids.NoOffset:
+			r.offset = ids.NoOffset
+		default:
+			r.offset = res.Offset + ids.Offset(i)
+			if !op.KeepTimestamps || res.TimestampMs != 0 { // the topic may just have changed to LogAppendTime
+				r.timestampMs = res.TimestampMs
+			}
 		}
 	}
 }
@@ -311,7 +352,7 @@ func produceRecords(c *call) (response, error) {
 	}
 	records, err := parseRecords(body, c.s.opts.ClusterNow().UnixMilli(), c.elementReserver())
 	if err == nil {
-		err = c.publishBatch(op, records, partitionOfKey)
+		err = c.publishBatch(op, records, broker.PartitionOfKey)
 	}
 	if err != nil {
 		return response{}, err
@@ -364,6 +405,10 @@ func (c *call) publishBatch(op operation, records []*newRecord, byKey func(*meta
 	if err != nil {
 		return err
 	}
+	key, err := c.identifyBatch(t, records)
+	if err != nil {
+		return err
+	}
 	keyless := c.anyPartition(t)
 	for _, r := range records {
 		switch {
@@ -371,6 +416,8 @@ func (c *call) publishBatch(op operation, records []*newRecord, byKey func(*meta
 			r.partition, err = c.checkPartition(t, int64(r.partition))
 		case r.key != nil:
 			r.partition = byKey(t, r.key)
+		case r.id != "":
+			r.partition = broker.PartitionOfID(t, cmp.Or(key, r.id)) // with one key, they stay in one partition
 		default:
 			r.partition = keyless
 		}
@@ -393,8 +440,13 @@ func (c *call) batchResponse(records []*newRecord, isConfluent bool) (response, 
 	resp, body := response{status: http.StatusOK}, []byte("{")
 	if slices.ContainsFunc(records, func(r *newRecord) bool { return r.err != nil }) {
 		resp.status = http.StatusInternalServerError
+		remedy := "repeat those that have an error in offsets"
+		if records[0].id != "" {
+			// An ID that is derived from Idempotency-Key depends on the index of its record.
+			remedy = "repeat the whole request, unless the only error in offsets is id_reused"
+		}
 		body = append(body, `"code":"partially_stored","error_code":50001,`+
-			`"message":"only some records were stored: repeat those that have an error in offsets",`...)
+			`"message":"only some records were stored: `+remedy+`",`...)
 	}
 	body = append(c.appendResults(append(body, `"offsets":[`...), records, isConfluent), ']')
 	if isConfluent {
@@ -417,7 +469,7 @@ func (c *call) appendResults(body []byte, records []*newRecord, isConfluent bool
 	for i, r := range records {
 		res := recordResult{position: r.position()}
 		if isConfluent {
-			res.TimestampMs = 0 // some of its clients reject unknown fields
+			res.TimestampMs, res.Duplicate = 0, nil // some of its clients reject unknown fields
 		}
 		var shown any = &res
 		if r.err != nil {

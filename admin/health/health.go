@@ -163,6 +163,7 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 		return r
 	}
 	r.AddNotices(apitypes.NoticeLimit, n.TransactionWarnings()...)
+	r.AddNotices(apitypes.NoticeLimit, n.Broker.Status().RecordIDNotices()...)
 	r.AddNotices(apitypes.NoticeNetwork, n.Broker.NetworkNotices()...)
 	r.AddNotices(apitypes.NoticeState, n.Broker.StateNotices()...)
 	if n.Opening() == "" { // the check could wait for a log

@@ -60,8 +60,12 @@ func describeRejection(u budget.Usage) string {
 			"if memory is left", who, u.Component)
 	}
 	remedy := "see felixctl usage ls and usage release"
-	if u.Component == budget.CommittedOffsets {
+	switch u.Component {
+	case budget.CommittedOffsets:
 		remedy += ", whose flag --transactional-ids keeps the offsets of groups"
+	case budget.RecordIDs:
+		remedy = "lower the felix.id.window.ms of its topics, or raise memory_budget_bytes"
+	default:
 	}
 	return fmt.Sprintf("%s has used up its share of %s with %s; %s",
 		who, u.Component, units.FormatBytes(u.UsedBytes), remedy)

@@ -31,7 +31,8 @@ func (p publishes) Size() (requests int, bytes int64) {
 type publishResult struct {
 	Err         error
 	Offset      ids.Offset
-	TimestampMs int64 `rpc:"-"`
+	TimestampMs int64                  `rpc:"-"`
+	Outcomes    []broker.RecordOutcome `rpc:"-"`
 }
 
 // servePublishes submits forwarded publishes in order and waits for all of their results.
@@ -51,29 +52,30 @@ func (r *Router) servePublishes(
 	if err != nil {
 		return nil, err
 	}
-	return r.submit(ctx, caller, shard, req, publishRules{})
+	return r.submit(ctx, caller, shard, req, PublishRules{})
+}
+
+// PublishRules holds the fields of broker.Publication that depend on the protocol.
+type PublishRules struct {
+	RequireInSync, Admitted, KeepTimestamps bool
+	IDs                                     []broker.RecordID
 }
 
 // PublishLocally appends an uncompressed batch, which the caller must have authorized, and waits for its commit.
-// payloadBytes counts against the quotas. The results are those of broker.PublishResult.
-// It obeys min.insync.replicas. For admitted, see broker.Publication.
+// payloadBytes counts against the quotas. The results are those of broker.PublishResult and broker.Publication.
 func (r *Router) PublishLocally(
-	ctx context.Context, caller *broker.Caller, shard *broker.Shard, batch []byte, payloadBytes int, admitted bool,
-) (_ ids.Offset, timestampMs int64, _ error) {
-	rules := publishRules{requireInSync: true, admitted: admitted}
+	ctx context.Context, caller *broker.Caller, shard *broker.Shard, batch []byte, payloadBytes int, rules PublishRules,
+) (_ ids.Offset, timestampMs int64, _ []broker.RecordOutcome, _ error) {
 	results, err := r.submit(ctx, caller, shard, publishes{[][]byte{batch}, []int{payloadBytes}}, rules)
 	if err != nil {
-		return ids.NoOffset, 0, err
+		return ids.NoOffset, 0, nil, err
 	}
-	return results[0].Offset, results[0].TimestampMs, results[0].Err
+	return results[0].Offset, results[0].TimestampMs, results[0].Outcomes, results[0].Err
 }
-
-// publishRules holds the fields of broker.Publication that depend on the protocol.
-type publishRules struct{ requireInSync, admitted bool }
 
 // submit passes the batches of req to the broker, and waits for all of their results.
 func (r *Router) submit(
-	ctx context.Context, caller *broker.Caller, shard *broker.Shard, req publishes, rules publishRules,
+	ctx context.Context, caller *broker.Caller, shard *broker.Shard, req publishes, rules PublishRules,
 ) ([]publishResult, error) {
 	results := make([]publishResult, len(req.Batches))
 	done := make(chan struct{}, len(req.Batches)) // Done must not block, even after this function has returned
@@ -82,9 +84,9 @@ func (r *Router) submit(
 	for i, batch := range req.Batches {
 		p := &broker.Publication{
 			Caller: caller, Shard: shard, Bytes: req.PayloadBytes[i], Mode: broker.OnCommit, Expected: ids.NoOffset,
-			RequireInSync: rules.requireInSync, Admitted: rules.admitted,
-			Done: func(_ *broker.Publication, res broker.PublishResult) {
-				results[i] = publishResult{res.Err, res.Offset, res.TimestampMs}
+			RequireInSync: rules.RequireInSync, Admitted: rules.Admitted, KeepTimestamps: rules.KeepTimestamps, IDs: rules.IDs,
+			Done: func(p *broker.Publication, res broker.PublishResult) {
+				results[i] = publishResult{res.Err, res.Offset, res.TimestampMs, p.Outcomes}
 				done <- struct{}{}
 			},
 		}

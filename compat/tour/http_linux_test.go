@@ -19,7 +19,7 @@ func TestHTTPGuideWorks(t *testing.T) {
 	for _, want := range []string{
 		`"key":null,"value":"cat.png","headers":[]}],"visibility_ms":30000}`, `{"failed":[]}`, `"name":"source","value":"web"`,
 		`"key":"\"carol\""`, "signed in", "precondition_failed", `{"value":1,"ttl_ms":`, `{"outcome":"cancelled"}`, `{"dead_letters":[]`,
-		`"value":"one more"`,
+		`"value":"one more"`, `"duplicate":true`,
 	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the output lacks %q", want)

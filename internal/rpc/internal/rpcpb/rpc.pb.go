@@ -3148,17 +3148,18 @@ func (x *HTTPRequest) GetOperation() *HTTPRequest_Operation {
 }
 
 type HTTPResult struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	NeedBytes     *int64                 `protobuf:"varint,1,opt,name=need_bytes,json=needBytes" json:"need_bytes,omitempty"`
-	Offset        *int64                 `protobuf:"varint,2,opt,name=offset" json:"offset,omitempty"`
-	End           *int64                 `protobuf:"varint,3,opt,name=end" json:"end,omitempty"`
-	Records       [][]byte               `protobuf:"bytes,4,rep,name=records" json:"records,omitempty"`
-	Duration      *int64                 `protobuf:"varint,5,opt,name=duration" json:"duration,omitempty"` // nanoseconds
-	Outcomes      []*HTTPResult_Outcome  `protobuf:"bytes,6,rep,name=outcomes" json:"outcomes,omitempty"`
-	Cache         *CacheOutcomes_Result  `protobuf:"bytes,7,opt,name=cache" json:"cache,omitempty"`
-	TimestampMs   *int64                 `protobuf:"varint,8,opt,name=timestamp_ms,json=timestampMs" json:"timestamp_ms,omitempty"`
-	History       *string                `protobuf:"bytes,300,opt,name=history" json:"history,omitempty"`
-	Diverged      *bool                  `protobuf:"varint,301,opt,name=diverged" json:"diverged,omitempty"` // only for an operation with a history
+	state         protoimpl.MessageState      `protogen:"open.v1"`
+	NeedBytes     *int64                      `protobuf:"varint,1,opt,name=need_bytes,json=needBytes" json:"need_bytes,omitempty"`
+	Offset        *int64                      `protobuf:"varint,2,opt,name=offset" json:"offset,omitempty"`
+	End           *int64                      `protobuf:"varint,3,opt,name=end" json:"end,omitempty"`
+	Records       [][]byte                    `protobuf:"bytes,4,rep,name=records" json:"records,omitempty"`
+	Duration      *int64                      `protobuf:"varint,5,opt,name=duration" json:"duration,omitempty"` // nanoseconds
+	Outcomes      []*HTTPResult_Outcome       `protobuf:"bytes,6,rep,name=outcomes" json:"outcomes,omitempty"`
+	Cache         *CacheOutcomes_Result       `protobuf:"bytes,7,opt,name=cache" json:"cache,omitempty"`
+	TimestampMs   *int64                      `protobuf:"varint,8,opt,name=timestamp_ms,json=timestampMs" json:"timestamp_ms,omitempty"`
+	History       *string                     `protobuf:"bytes,300,opt,name=history" json:"history,omitempty"`
+	Diverged      *bool                       `protobuf:"varint,301,opt,name=diverged" json:"diverged,omitempty"`  // only for an operation with a history
+	Published     []*HTTPResult_RecordOutcome `protobuf:"bytes,310,rep,name=published" json:"published,omitempty"` // only for an operation with IDs
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3261,6 +3262,13 @@ func (x *HTTPResult) GetDiverged() bool {
 		return *x.Diverged
 	}
 	return false
+}
+
+func (x *HTTPResult) GetPublished() []*HTTPResult_RecordOutcome {
+	if x != nil {
+		return x.Published
+	}
+	return nil
 }
 
 type ActionQuery struct {
@@ -16937,6 +16945,58 @@ func (x *CacheOutcomes_Outcome) GetSteps() []*CacheOutcomes_Result {
 	return nil
 }
 
+type HTTPRequest_RecordID struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hash          *int64                 `protobuf:"varint,300,opt,name=hash" json:"hash,omitempty"`
+	Checksum      *int32                 `protobuf:"varint,301,opt,name=checksum" json:"checksum,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HTTPRequest_RecordID) Reset() {
+	*x = HTTPRequest_RecordID{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HTTPRequest_RecordID) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HTTPRequest_RecordID) ProtoMessage() {}
+
+func (x *HTTPRequest_RecordID) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HTTPRequest_RecordID.ProtoReflect.Descriptor instead.
+func (*HTTPRequest_RecordID) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50, 0}
+}
+
+func (x *HTTPRequest_RecordID) GetHash() int64 {
+	if x != nil && x.Hash != nil {
+		return *x.Hash
+	}
+	return 0
+}
+
+func (x *HTTPRequest_RecordID) GetChecksum() int32 {
+	if x != nil && x.Checksum != nil {
+		return *x.Checksum
+	}
+	return 0
+}
+
 type HTTPRequest_Delivery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Offset        *int64                 `protobuf:"varint,1,opt,name=offset" json:"offset,omitempty"`
@@ -16948,7 +17008,7 @@ type HTTPRequest_Delivery struct {
 
 func (x *HTTPRequest_Delivery) Reset() {
 	*x = HTTPRequest_Delivery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16960,7 +17020,7 @@ func (x *HTTPRequest_Delivery) String() string {
 func (*HTTPRequest_Delivery) ProtoMessage() {}
 
 func (x *HTTPRequest_Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16973,7 +17033,7 @@ func (x *HTTPRequest_Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPRequest_Delivery.ProtoReflect.Descriptor instead.
 func (*HTTPRequest_Delivery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50, 1}
 }
 
 func (x *HTTPRequest_Delivery) GetOffset() int64 {
@@ -17017,13 +17077,15 @@ type HTTPRequest_Operation struct {
 	Call            *CacheRequest_Call      `protobuf:"bytes,16,opt,name=call" json:"call,omitempty"`
 	ReadsKafkaGroup *bool                   `protobuf:"varint,300,opt,name=reads_kafka_group,json=readsKafkaGroup" json:"reads_kafka_group,omitempty"`
 	History         *string                 `protobuf:"bytes,301,opt,name=history" json:"history,omitempty"`
+	Ids             []*HTTPRequest_RecordID `protobuf:"bytes,310,rep,name=ids" json:"ids,omitempty"`
+	KeepTimestamps  *bool                   `protobuf:"varint,311,opt,name=keep_timestamps,json=keepTimestamps" json:"keep_timestamps,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *HTTPRequest_Operation) Reset() {
 	*x = HTTPRequest_Operation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17035,7 +17097,7 @@ func (x *HTTPRequest_Operation) String() string {
 func (*HTTPRequest_Operation) ProtoMessage() {}
 
 func (x *HTTPRequest_Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17048,7 +17110,7 @@ func (x *HTTPRequest_Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPRequest_Operation.ProtoReflect.Descriptor instead.
 func (*HTTPRequest_Operation) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50, 2}
 }
 
 func (x *HTTPRequest_Operation) GetKind() uint32 {
@@ -17177,6 +17239,88 @@ func (x *HTTPRequest_Operation) GetHistory() string {
 	return ""
 }
 
+func (x *HTTPRequest_Operation) GetIds() []*HTTPRequest_RecordID {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+func (x *HTTPRequest_Operation) GetKeepTimestamps() bool {
+	if x != nil && x.KeepTimestamps != nil {
+		return *x.KeepTimestamps
+	}
+	return false
+}
+
+type HTTPResult_RecordOutcome struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Err           *Error                 `protobuf:"bytes,300,opt,name=err" json:"err,omitempty"`
+	Offset        *int64                 `protobuf:"varint,301,opt,name=offset" json:"offset,omitempty"`
+	TimestampMs   *int64                 `protobuf:"varint,302,opt,name=timestamp_ms,json=timestampMs" json:"timestamp_ms,omitempty"`
+	Duplicate     *bool                  `protobuf:"varint,303,opt,name=duplicate" json:"duplicate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HTTPResult_RecordOutcome) Reset() {
+	*x = HTTPResult_RecordOutcome{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HTTPResult_RecordOutcome) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HTTPResult_RecordOutcome) ProtoMessage() {}
+
+func (x *HTTPResult_RecordOutcome) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HTTPResult_RecordOutcome.ProtoReflect.Descriptor instead.
+func (*HTTPResult_RecordOutcome) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51, 0}
+}
+
+func (x *HTTPResult_RecordOutcome) GetErr() *Error {
+	if x != nil {
+		return x.Err
+	}
+	return nil
+}
+
+func (x *HTTPResult_RecordOutcome) GetOffset() int64 {
+	if x != nil && x.Offset != nil {
+		return *x.Offset
+	}
+	return 0
+}
+
+func (x *HTTPResult_RecordOutcome) GetTimestampMs() int64 {
+	if x != nil && x.TimestampMs != nil {
+		return *x.TimestampMs
+	}
+	return 0
+}
+
+func (x *HTTPResult_RecordOutcome) GetDuplicate() bool {
+	if x != nil && x.Duplicate != nil {
+		return *x.Duplicate
+	}
+	return false
+}
+
 type HTTPResult_Outcome struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Err           *Error                 `protobuf:"bytes,1,opt,name=err" json:"err,omitempty"`
@@ -17186,7 +17330,7 @@ type HTTPResult_Outcome struct {
 
 func (x *HTTPResult_Outcome) Reset() {
 	*x = HTTPResult_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17198,7 +17342,7 @@ func (x *HTTPResult_Outcome) String() string {
 func (*HTTPResult_Outcome) ProtoMessage() {}
 
 func (x *HTTPResult_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17211,7 +17355,7 @@ func (x *HTTPResult_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPResult_Outcome.ProtoReflect.Descriptor instead.
 func (*HTTPResult_Outcome) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51, 1}
 }
 
 func (x *HTTPResult_Outcome) GetErr() *Error {
@@ -17231,7 +17375,7 @@ type ActionQuery_Position struct {
 
 func (x *ActionQuery_Position) Reset() {
 	*x = ActionQuery_Position{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17243,7 +17387,7 @@ func (x *ActionQuery_Position) String() string {
 func (*ActionQuery_Position) ProtoMessage() {}
 
 func (x *ActionQuery_Position) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17283,7 +17427,7 @@ type ActionState_RecordCount struct {
 
 func (x *ActionState_RecordCount) Reset() {
 	*x = ActionState_RecordCount{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17295,7 +17439,7 @@ func (x *ActionState_RecordCount) String() string {
 func (*ActionState_RecordCount) ProtoMessage() {}
 
 func (x *ActionState_RecordCount) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17342,7 +17486,7 @@ type ActionState_Queue struct {
 
 func (x *ActionState_Queue) Reset() {
 	*x = ActionState_Queue{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17354,7 +17498,7 @@ func (x *ActionState_Queue) String() string {
 func (*ActionState_Queue) ProtoMessage() {}
 
 func (x *ActionState_Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17445,7 +17589,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17457,7 +17601,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17512,7 +17656,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17524,7 +17668,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17571,7 +17715,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17583,7 +17727,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17628,7 +17772,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17640,7 +17784,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17715,7 +17859,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17727,7 +17871,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17771,7 +17915,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17783,7 +17927,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17851,7 +17995,7 @@ type LagResponse_Point struct {
 
 func (x *LagResponse_Point) Reset() {
 	*x = LagResponse_Point{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17863,7 +18007,7 @@ func (x *LagResponse_Point) String() string {
 func (*LagResponse_Point) ProtoMessage() {}
 
 func (x *LagResponse_Point) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17903,7 +18047,7 @@ type LagResponse_Series struct {
 
 func (x *LagResponse_Series) Reset() {
 	*x = LagResponse_Series{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17915,7 +18059,7 @@ func (x *LagResponse_Series) String() string {
 func (*LagResponse_Series) ProtoMessage() {}
 
 func (x *LagResponse_Series) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17955,7 +18099,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17967,7 +18111,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18009,7 +18153,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18021,7 +18165,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18364,7 +18508,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x04done\x18\x01 \x01(\bR\x04done\x12\"\n" +
 	"\x03err\x18\x02 \x01(\v2\x10.felix.rpc.ErrorR\x03err\x127\n" +
 	"\x06result\x18\x03 \x01(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x06result\x125\n" +
-	"\x05steps\x18\x04 \x03(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x05steps\"\xe4\x06\n" +
+	"\x05steps\x18\x04 \x03(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x05steps\"\x80\b\n" +
 	"\vHTTPRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1c\n" +
@@ -18372,11 +18516,14 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\n" +
 	"credential\x18\x04 \x01(\v2\x1b.felix.rpc.ClientCredentialR\n" +
 	"credential\x12>\n" +
-	"\toperation\x18\x05 \x01(\v2 .felix.rpc.HTTPRequest.OperationR\toperation\x1aR\n" +
+	"\toperation\x18\x05 \x01(\v2 .felix.rpc.HTTPRequest.OperationR\toperation\x1a<\n" +
+	"\bRecordID\x12\x13\n" +
+	"\x04hash\x18\xac\x02 \x01(\x03R\x04hash\x12\x1b\n" +
+	"\bchecksum\x18\xad\x02 \x01(\x05R\bchecksum\x1aR\n" +
 	"\bDelivery\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x14\n" +
-	"\x05nonce\x18\x03 \x01(\rR\x05nonce\x1a\xab\x04\n" +
+	"\x05nonce\x18\x03 \x01(\rR\x05nonce\x1a\x89\x05\n" +
 	"\tOperation\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
@@ -18400,7 +18547,9 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"deliveries\x120\n" +
 	"\x04call\x18\x10 \x01(\v2\x1c.felix.rpc.CacheRequest.CallR\x04call\x12+\n" +
 	"\x11reads_kafka_group\x18\xac\x02 \x01(\bR\x0freadsKafkaGroup\x12\x19\n" +
-	"\ahistory\x18\xad\x02 \x01(\tR\ahistory\"\x87\x03\n" +
+	"\ahistory\x18\xad\x02 \x01(\tR\ahistory\x122\n" +
+	"\x03ids\x18\xb6\x02 \x03(\v2\x1f.felix.rpc.HTTPRequest.RecordIDR\x03ids\x12(\n" +
+	"\x0fkeep_timestamps\x18\xb7\x02 \x01(\bR\x0ekeepTimestamps\"\xde\x04\n" +
 	"\n" +
 	"HTTPResult\x12\x1d\n" +
 	"\n" +
@@ -18413,7 +18562,13 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05cache\x18\a \x01(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x05cache\x12!\n" +
 	"\ftimestamp_ms\x18\b \x01(\x03R\vtimestampMs\x12\x19\n" +
 	"\ahistory\x18\xac\x02 \x01(\tR\ahistory\x12\x1b\n" +
-	"\bdiverged\x18\xad\x02 \x01(\bR\bdiverged\x1a-\n" +
+	"\bdiverged\x18\xad\x02 \x01(\bR\bdiverged\x12B\n" +
+	"\tpublished\x18\xb6\x02 \x03(\v2#.felix.rpc.HTTPResult.RecordOutcomeR\tpublished\x1a\x90\x01\n" +
+	"\rRecordOutcome\x12#\n" +
+	"\x03err\x18\xac\x02 \x01(\v2\x10.felix.rpc.ErrorR\x03err\x12\x17\n" +
+	"\x06offset\x18\xad\x02 \x01(\x03R\x06offset\x12\"\n" +
+	"\ftimestamp_ms\x18\xae\x02 \x01(\x03R\vtimestampMs\x12\x1d\n" +
+	"\tduplicate\x18\xaf\x02 \x01(\bR\tduplicate\x1a-\n" +
 	"\aOutcome\x12\"\n" +
 	"\x03err\x18\x01 \x01(\v2\x10.felix.rpc.ErrorR\x03err\"\x80\x02\n" +
 	"\vActionQuery\x12(\n" +
@@ -19681,7 +19836,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 258)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 260)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -19921,26 +20076,28 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*CacheRequest_Body)(nil),          // 235: felix.rpc.CacheRequest.Body
 	(*CacheOutcomes_Result)(nil),       // 236: felix.rpc.CacheOutcomes.Result
 	(*CacheOutcomes_Outcome)(nil),      // 237: felix.rpc.CacheOutcomes.Outcome
-	(*HTTPRequest_Delivery)(nil),       // 238: felix.rpc.HTTPRequest.Delivery
-	(*HTTPRequest_Operation)(nil),      // 239: felix.rpc.HTTPRequest.Operation
-	(*HTTPResult_Outcome)(nil),         // 240: felix.rpc.HTTPResult.Outcome
-	(*ActionQuery_Position)(nil),       // 241: felix.rpc.ActionQuery.Position
-	(*ActionState_RecordCount)(nil),    // 242: felix.rpc.ActionState.RecordCount
-	(*ActionState_Queue)(nil),          // 243: felix.rpc.ActionState.Queue
-	(*ReleasedItems_Item)(nil),         // 244: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 245: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 246: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 247: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 248: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 249: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 250: felix.rpc.QueueGroups.GroupsEntry
-	(*LagResponse_Point)(nil),          // 251: felix.rpc.LagResponse.Point
-	(*LagResponse_Series)(nil),         // 252: felix.rpc.LagResponse.Series
-	(*NodeActivity_Bucket)(nil),        // 253: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 254: felix.rpc.Proposal.Guard
-	nil,                                // 255: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 256: felix.rpc.Topic.OverridesEntry
-	nil,                                // 257: felix.rpc.SourceTopic.ConfigsEntry
+	(*HTTPRequest_RecordID)(nil),       // 238: felix.rpc.HTTPRequest.RecordID
+	(*HTTPRequest_Delivery)(nil),       // 239: felix.rpc.HTTPRequest.Delivery
+	(*HTTPRequest_Operation)(nil),      // 240: felix.rpc.HTTPRequest.Operation
+	(*HTTPResult_RecordOutcome)(nil),   // 241: felix.rpc.HTTPResult.RecordOutcome
+	(*HTTPResult_Outcome)(nil),         // 242: felix.rpc.HTTPResult.Outcome
+	(*ActionQuery_Position)(nil),       // 243: felix.rpc.ActionQuery.Position
+	(*ActionState_RecordCount)(nil),    // 244: felix.rpc.ActionState.RecordCount
+	(*ActionState_Queue)(nil),          // 245: felix.rpc.ActionState.Queue
+	(*ReleasedItems_Item)(nil),         // 246: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 247: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 248: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 249: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 250: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 251: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 252: felix.rpc.QueueGroups.GroupsEntry
+	(*LagResponse_Point)(nil),          // 253: felix.rpc.LagResponse.Point
+	(*LagResponse_Series)(nil),         // 254: felix.rpc.LagResponse.Series
+	(*NodeActivity_Bucket)(nil),        // 255: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 256: felix.rpc.Proposal.Guard
+	nil,                                // 257: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 258: felix.rpc.Topic.OverridesEntry
+	nil,                                // 259: felix.rpc.SourceTopic.ConfigsEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
@@ -19973,352 +20130,355 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	235, // 27: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
 	237, // 28: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
 	90,  // 29: felix.rpc.HTTPRequest.credential:type_name -> felix.rpc.ClientCredential
-	239, // 30: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
-	240, // 31: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
+	240, // 30: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
+	242, // 31: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
 	236, // 32: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
-	8,   // 33: felix.rpc.ActionQuery.shard:type_name -> felix.rpc.ShardID
-	241, // 34: felix.rpc.ActionQuery.position:type_name -> felix.rpc.ActionQuery.Position
-	242, // 35: felix.rpc.ActionState.records:type_name -> felix.rpc.ActionState.RecordCount
-	243, // 36: felix.rpc.ActionState.queues:type_name -> felix.rpc.ActionState.Queue
-	8,   // 37: felix.rpc.ActionChange.shard:type_name -> felix.rpc.ShardID
-	8,   // 38: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	244, // 39: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	245, // 40: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	246, // 41: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
-	8,   // 42: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
-	8,   // 43: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	247, // 44: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	248, // 45: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
-	9,   // 46: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	249, // 47: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
-	8,   // 48: felix.rpc.QueuePageQuery.shard:type_name -> felix.rpc.ShardID
-	62,  // 49: felix.rpc.QueuePageQuery.since:type_name -> felix.rpc.QueueCheckpoint
-	8,   // 50: felix.rpc.QueuePageUpdate.shard:type_name -> felix.rpc.ShardID
-	62,  // 51: felix.rpc.QueuePageResult.checkpoint:type_name -> felix.rpc.QueueCheckpoint
-	8,   // 52: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
-	8,   // 53: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	250, // 54: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
-	75,  // 55: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
-	8,   // 56: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
-	8,   // 57: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
-	8,   // 58: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
-	8,   // 59: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
-	8,   // 60: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	252, // 61: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
-	253, // 62: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
-	87,  // 63: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
-	87,  // 64: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
-	91,  // 65: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	254, // 66: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
-	90,  // 67: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
-	92,  // 68: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
-	93,  // 69: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
-	94,  // 70: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
-	95,  // 71: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
-	96,  // 72: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
-	98,  // 73: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
-	99,  // 74: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
-	100, // 75: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
-	101, // 76: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
-	102, // 77: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
-	103, // 78: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
-	104, // 79: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
-	105, // 80: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
-	106, // 81: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
-	107, // 82: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
-	108, // 83: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
-	109, // 84: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
-	110, // 85: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
-	111, // 86: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
-	112, // 87: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
-	113, // 88: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
-	114, // 89: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
-	115, // 90: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
-	116, // 91: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
-	117, // 92: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
-	118, // 93: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
-	119, // 94: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
-	120, // 95: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
-	121, // 96: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
-	122, // 97: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
-	123, // 98: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
-	124, // 99: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
-	125, // 100: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
-	126, // 101: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
-	127, // 102: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
-	128, // 103: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
-	130, // 104: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
-	135, // 105: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
-	129, // 106: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
-	136, // 107: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
-	137, // 108: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
-	138, // 109: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
-	140, // 110: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
-	141, // 111: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
-	142, // 112: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
-	143, // 113: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
-	144, // 114: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
-	145, // 115: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
-	146, // 116: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
-	147, // 117: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
-	148, // 118: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
-	149, // 119: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
-	97,  // 120: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	199, // 121: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
-	208, // 122: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
-	209, // 123: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
-	210, // 124: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
-	224, // 125: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
-	200, // 126: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
-	202, // 127: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
-	203, // 128: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
-	213, // 129: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
-	216, // 130: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
-	217, // 131: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
-	215, // 132: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
-	214, // 133: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
-	201, // 134: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
-	131, // 135: felix.rpc.Command.report_missing_logs:type_name -> felix.rpc.ReportMissingLogs
-	133, // 136: felix.rpc.Command.report_later_epochs:type_name -> felix.rpc.ReportLaterEpochs
-	150, // 137: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	150, // 138: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	151, // 139: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	159, // 140: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
-	159, // 141: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
-	152, // 142: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	153, // 143: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	154, // 144: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	155, // 145: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	154, // 146: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	156, // 147: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	157, // 148: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	158, // 149: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	159, // 150: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	160, // 151: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	159, // 152: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	161, // 153: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	156, // 154: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	159, // 155: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	160, // 156: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	162, // 157: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	163, // 158: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	164, // 159: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	160, // 160: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	162, // 161: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	159, // 162: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	156, // 163: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	165, // 164: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
-	8,   // 165: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	132, // 166: felix.rpc.ReportMissingLogs.logs:type_name -> felix.rpc.MissingLog
-	8,   // 167: felix.rpc.MissingLog.shard:type_name -> felix.rpc.ShardID
-	134, // 168: felix.rpc.ReportLaterEpochs.logs:type_name -> felix.rpc.LaterEpoch
-	8,   // 169: felix.rpc.LaterEpoch.shard:type_name -> felix.rpc.ShardID
-	166, // 170: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	167, // 171: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	168, // 172: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	139, // 173: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
-	169, // 174: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	170, // 175: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	171, // 176: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	168, // 177: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	161, // 178: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	161, // 179: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	7,   // 180: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	161, // 181: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	172, // 182: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	161, // 183: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	7,   // 184: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	255, // 185: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	150, // 186: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	7,   // 187: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	174, // 188: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	175, // 189: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	161, // 190: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	168, // 191: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	176, // 192: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	177, // 193: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	9,   // 194: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	178, // 195: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	178, // 196: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	9,   // 197: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	179, // 198: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	180, // 199: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	169, // 200: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	256, // 201: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	181, // 202: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	182, // 203: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	183, // 204: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
-	195, // 205: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
-	196, // 206: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
-	185, // 207: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
-	193, // 208: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
-	193, // 209: felix.rpc.CopiedGroup.queues:type_name -> felix.rpc.CopiedOffset
-	8,   // 210: felix.rpc.CopiedGroup.with_state:type_name -> felix.rpc.ShardID
-	190, // 211: felix.rpc.CopiedGroupList.groups:type_name -> felix.rpc.CopiedGroupTopics
-	8,   // 212: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
-	185, // 213: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
-	193, // 214: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
-	185, // 215: felix.rpc.AppliedSnapshot.unreadable:type_name -> felix.rpc.WaitingGroup
-	8,   // 216: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
-	198, // 217: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
-	198, // 218: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
-	192, // 219: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
-	197, // 220: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
-	197, // 221: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
-	206, // 222: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
-	204, // 223: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
-	204, // 224: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
-	207, // 225: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
-	205, // 226: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
-	204, // 227: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
-	211, // 228: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
-	257, // 229: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
-	212, // 230: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
-	221, // 231: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
-	222, // 232: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
-	8,   // 233: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
-	218, // 234: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
-	223, // 235: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
-	219, // 236: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
-	220, // 237: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
-	225, // 238: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
-	41,  // 239: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	41,  // 240: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	41,  // 241: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	42,  // 242: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	9,   // 243: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	233, // 244: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
-	233, // 245: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
-	234, // 246: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
-	9,   // 247: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	236, // 248: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	236, // 249: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
-	238, // 250: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
-	233, // 251: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
-	9,   // 252: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
-	8,   // 253: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	8,   // 254: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	74,  // 255: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	251, // 256: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
-	17,  // 257: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 258: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 259: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	19,  // 260: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 261: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	21,  // 262: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	23,  // 263: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	0,   // 264: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	27,  // 265: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 266: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	33,  // 267: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
-	33,  // 268: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
-	35,  // 269: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
-	0,   // 270: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
-	6,   // 271: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	39,  // 272: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 273: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	46,  // 274: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	48,  // 275: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	50,  // 276: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
-	50,  // 277: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
-	52,  // 278: felix.rpc.Actions.Inspect:input_type -> felix.rpc.ActionQuery
-	54,  // 279: felix.rpc.Actions.Apply:input_type -> felix.rpc.ActionChange
-	55,  // 280: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	57,  // 281: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	59,  // 282: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	61,  // 283: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	8,   // 284: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	78,  // 285: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	71,  // 286: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	72,  // 287: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	71,  // 288: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	77,  // 289: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
-	72,  // 290: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
-	72,  // 291: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
-	69,  // 292: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
-	63,  // 293: felix.rpc.Queues.ReadPage:input_type -> felix.rpc.QueuePageQuery
-	65,  // 294: felix.rpc.Queues.ApplyPage:input_type -> felix.rpc.QueuePageUpdate
-	72,  // 295: felix.rpc.Queues.CreateIfEmpty:input_type -> felix.rpc.QueueSeek
-	67,  // 296: felix.rpc.ShareGroups.Subscription:input_type -> felix.rpc.ShareSubscriptionQuery
-	79,  // 297: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	80,  // 298: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 299: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 300: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	81,  // 301: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
-	89,  // 302: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 303: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	84,  // 304: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 305: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 306: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 307: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 308: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 309: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 310: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
-	186, // 311: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
-	188, // 312: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
-	194, // 313: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
-	0,   // 314: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 315: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	18,  // 316: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 317: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 318: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 319: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	22,  // 320: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	30,  // 321: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	28,  // 322: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 323: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	37,  // 324: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
-	37,  // 325: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
-	36,  // 326: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
-	25,  // 327: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
-	40,  // 328: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 329: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	43,  // 330: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	47,  // 331: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	49,  // 332: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	51,  // 333: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
-	51,  // 334: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
-	53,  // 335: felix.rpc.Actions.Inspect:output_type -> felix.rpc.ActionState
-	0,   // 336: felix.rpc.Actions.Apply:output_type -> felix.rpc.Empty
-	56,  // 337: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	58,  // 338: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	60,  // 339: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 340: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	73,  // 341: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	76,  // 342: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
-	74,  // 343: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 344: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 345: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	0,   // 346: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
-	191, // 347: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
-	0,   // 348: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
-	70,  // 349: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
-	64,  // 350: felix.rpc.Queues.ReadPage:output_type -> felix.rpc.QueuePage
-	66,  // 351: felix.rpc.Queues.ApplyPage:output_type -> felix.rpc.QueuePageResult
-	0,   // 352: felix.rpc.Queues.CreateIfEmpty:output_type -> felix.rpc.Empty
-	68,  // 353: felix.rpc.ShareGroups.Subscription:output_type -> felix.rpc.ShareSubscription
-	4,   // 354: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 355: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 356: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	83,  // 357: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	82,  // 358: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
-	173, // 359: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 360: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	85,  // 361: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 362: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	86,  // 363: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 364: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	88,  // 365: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 366: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	184, // 367: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
-	187, // 368: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
-	189, // 369: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
-	0,   // 370: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
-	314, // [314:371] is the sub-list for method output_type
-	257, // [257:314] is the sub-list for method input_type
-	257, // [257:257] is the sub-list for extension type_name
-	257, // [257:257] is the sub-list for extension extendee
-	0,   // [0:257] is the sub-list for field type_name
+	241, // 33: felix.rpc.HTTPResult.published:type_name -> felix.rpc.HTTPResult.RecordOutcome
+	8,   // 34: felix.rpc.ActionQuery.shard:type_name -> felix.rpc.ShardID
+	243, // 35: felix.rpc.ActionQuery.position:type_name -> felix.rpc.ActionQuery.Position
+	244, // 36: felix.rpc.ActionState.records:type_name -> felix.rpc.ActionState.RecordCount
+	245, // 37: felix.rpc.ActionState.queues:type_name -> felix.rpc.ActionState.Queue
+	8,   // 38: felix.rpc.ActionChange.shard:type_name -> felix.rpc.ShardID
+	8,   // 39: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
+	246, // 40: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	247, // 41: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	248, // 42: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	8,   // 43: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
+	8,   // 44: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
+	249, // 45: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	250, // 46: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	9,   // 47: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
+	251, // 48: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	8,   // 49: felix.rpc.QueuePageQuery.shard:type_name -> felix.rpc.ShardID
+	62,  // 50: felix.rpc.QueuePageQuery.since:type_name -> felix.rpc.QueueCheckpoint
+	8,   // 51: felix.rpc.QueuePageUpdate.shard:type_name -> felix.rpc.ShardID
+	62,  // 52: felix.rpc.QueuePageResult.checkpoint:type_name -> felix.rpc.QueueCheckpoint
+	8,   // 53: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
+	8,   // 54: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
+	252, // 55: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	75,  // 56: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
+	8,   // 57: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
+	8,   // 58: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
+	8,   // 59: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
+	8,   // 60: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
+	8,   // 61: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
+	254, // 62: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
+	255, // 63: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	87,  // 64: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
+	87,  // 65: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
+	91,  // 66: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
+	256, // 67: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	90,  // 68: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
+	92,  // 69: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
+	93,  // 70: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
+	94,  // 71: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
+	95,  // 72: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
+	96,  // 73: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
+	98,  // 74: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
+	99,  // 75: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
+	100, // 76: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
+	101, // 77: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
+	102, // 78: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
+	103, // 79: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
+	104, // 80: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
+	105, // 81: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
+	106, // 82: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
+	107, // 83: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
+	108, // 84: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
+	109, // 85: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
+	110, // 86: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
+	111, // 87: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
+	112, // 88: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
+	113, // 89: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
+	114, // 90: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
+	115, // 91: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
+	116, // 92: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
+	117, // 93: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
+	118, // 94: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
+	119, // 95: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
+	120, // 96: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
+	121, // 97: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
+	122, // 98: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
+	123, // 99: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
+	124, // 100: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
+	125, // 101: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
+	126, // 102: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
+	127, // 103: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
+	128, // 104: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
+	130, // 105: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
+	135, // 106: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
+	129, // 107: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
+	136, // 108: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
+	137, // 109: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
+	138, // 110: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
+	140, // 111: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
+	141, // 112: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
+	142, // 113: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
+	143, // 114: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
+	144, // 115: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
+	145, // 116: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
+	146, // 117: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
+	147, // 118: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
+	148, // 119: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
+	149, // 120: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
+	97,  // 121: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
+	199, // 122: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
+	208, // 123: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
+	209, // 124: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
+	210, // 125: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
+	224, // 126: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
+	200, // 127: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
+	202, // 128: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
+	203, // 129: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
+	213, // 130: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
+	216, // 131: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
+	217, // 132: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
+	215, // 133: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
+	214, // 134: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
+	201, // 135: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
+	131, // 136: felix.rpc.Command.report_missing_logs:type_name -> felix.rpc.ReportMissingLogs
+	133, // 137: felix.rpc.Command.report_later_epochs:type_name -> felix.rpc.ReportLaterEpochs
+	150, // 138: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	150, // 139: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	151, // 140: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	159, // 141: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
+	159, // 142: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
+	152, // 143: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	153, // 144: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	154, // 145: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	155, // 146: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	154, // 147: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	156, // 148: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	157, // 149: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	158, // 150: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	159, // 151: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	160, // 152: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	159, // 153: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	161, // 154: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	156, // 155: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	159, // 156: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	160, // 157: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	162, // 158: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	163, // 159: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	164, // 160: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	160, // 161: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	162, // 162: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	159, // 163: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	156, // 164: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	165, // 165: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	8,   // 166: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
+	132, // 167: felix.rpc.ReportMissingLogs.logs:type_name -> felix.rpc.MissingLog
+	8,   // 168: felix.rpc.MissingLog.shard:type_name -> felix.rpc.ShardID
+	134, // 169: felix.rpc.ReportLaterEpochs.logs:type_name -> felix.rpc.LaterEpoch
+	8,   // 170: felix.rpc.LaterEpoch.shard:type_name -> felix.rpc.ShardID
+	166, // 171: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	167, // 172: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	168, // 173: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	139, // 174: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
+	169, // 175: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	170, // 176: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	171, // 177: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	168, // 178: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	161, // 179: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	161, // 180: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	7,   // 181: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	161, // 182: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	172, // 183: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	161, // 184: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	7,   // 185: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	257, // 186: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	150, // 187: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	7,   // 188: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	174, // 189: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	175, // 190: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	161, // 191: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	168, // 192: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	176, // 193: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	177, // 194: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	9,   // 195: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	178, // 196: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	178, // 197: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	9,   // 198: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	179, // 199: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	180, // 200: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	169, // 201: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	258, // 202: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	181, // 203: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	182, // 204: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	183, // 205: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
+	195, // 206: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
+	196, // 207: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
+	185, // 208: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
+	193, // 209: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
+	193, // 210: felix.rpc.CopiedGroup.queues:type_name -> felix.rpc.CopiedOffset
+	8,   // 211: felix.rpc.CopiedGroup.with_state:type_name -> felix.rpc.ShardID
+	190, // 212: felix.rpc.CopiedGroupList.groups:type_name -> felix.rpc.CopiedGroupTopics
+	8,   // 213: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
+	185, // 214: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
+	193, // 215: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
+	185, // 216: felix.rpc.AppliedSnapshot.unreadable:type_name -> felix.rpc.WaitingGroup
+	8,   // 217: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
+	198, // 218: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
+	198, // 219: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
+	192, // 220: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
+	197, // 221: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
+	197, // 222: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
+	206, // 223: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
+	204, // 224: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
+	204, // 225: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
+	207, // 226: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
+	205, // 227: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
+	204, // 228: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
+	211, // 229: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
+	259, // 230: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
+	212, // 231: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
+	221, // 232: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
+	222, // 233: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
+	8,   // 234: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
+	218, // 235: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
+	223, // 236: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
+	219, // 237: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
+	220, // 238: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
+	225, // 239: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
+	41,  // 240: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	41,  // 241: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	41,  // 242: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	42,  // 243: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	9,   // 244: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	233, // 245: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
+	233, // 246: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
+	234, // 247: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
+	9,   // 248: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	236, // 249: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	236, // 250: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
+	239, // 251: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
+	233, // 252: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
+	238, // 253: felix.rpc.HTTPRequest.Operation.ids:type_name -> felix.rpc.HTTPRequest.RecordID
+	9,   // 254: felix.rpc.HTTPResult.RecordOutcome.err:type_name -> felix.rpc.Error
+	9,   // 255: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
+	8,   // 256: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	8,   // 257: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	74,  // 258: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	253, // 259: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
+	17,  // 260: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 261: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 262: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	19,  // 263: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 264: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	21,  // 265: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	23,  // 266: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	0,   // 267: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	27,  // 268: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 269: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	33,  // 270: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
+	33,  // 271: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
+	35,  // 272: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
+	0,   // 273: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
+	6,   // 274: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	39,  // 275: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 276: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	46,  // 277: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	48,  // 278: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	50,  // 279: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
+	50,  // 280: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
+	52,  // 281: felix.rpc.Actions.Inspect:input_type -> felix.rpc.ActionQuery
+	54,  // 282: felix.rpc.Actions.Apply:input_type -> felix.rpc.ActionChange
+	55,  // 283: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	57,  // 284: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	59,  // 285: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	61,  // 286: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	8,   // 287: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	78,  // 288: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	71,  // 289: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	72,  // 290: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	71,  // 291: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	77,  // 292: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
+	72,  // 293: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
+	72,  // 294: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
+	69,  // 295: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
+	63,  // 296: felix.rpc.Queues.ReadPage:input_type -> felix.rpc.QueuePageQuery
+	65,  // 297: felix.rpc.Queues.ApplyPage:input_type -> felix.rpc.QueuePageUpdate
+	72,  // 298: felix.rpc.Queues.CreateIfEmpty:input_type -> felix.rpc.QueueSeek
+	67,  // 299: felix.rpc.ShareGroups.Subscription:input_type -> felix.rpc.ShareSubscriptionQuery
+	79,  // 300: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	80,  // 301: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 302: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 303: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	81,  // 304: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
+	89,  // 305: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 306: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	84,  // 307: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 308: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 309: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 310: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 311: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 312: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 313: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
+	186, // 314: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
+	188, // 315: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
+	194, // 316: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
+	0,   // 317: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 318: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 319: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 320: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 321: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 322: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 323: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	30,  // 324: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	28,  // 325: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 326: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	37,  // 327: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
+	37,  // 328: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
+	36,  // 329: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
+	25,  // 330: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
+	40,  // 331: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 332: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	43,  // 333: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	47,  // 334: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	49,  // 335: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	51,  // 336: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
+	51,  // 337: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
+	53,  // 338: felix.rpc.Actions.Inspect:output_type -> felix.rpc.ActionState
+	0,   // 339: felix.rpc.Actions.Apply:output_type -> felix.rpc.Empty
+	56,  // 340: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	58,  // 341: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	60,  // 342: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 343: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	73,  // 344: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	76,  // 345: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	74,  // 346: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 347: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 348: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 349: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	191, // 350: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
+	0,   // 351: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
+	70,  // 352: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
+	64,  // 353: felix.rpc.Queues.ReadPage:output_type -> felix.rpc.QueuePage
+	66,  // 354: felix.rpc.Queues.ApplyPage:output_type -> felix.rpc.QueuePageResult
+	0,   // 355: felix.rpc.Queues.CreateIfEmpty:output_type -> felix.rpc.Empty
+	68,  // 356: felix.rpc.ShareGroups.Subscription:output_type -> felix.rpc.ShareSubscription
+	4,   // 357: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 358: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 359: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	83,  // 360: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	82,  // 361: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
+	173, // 362: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 363: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	85,  // 364: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 365: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	86,  // 366: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 367: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	88,  // 368: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 369: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	184, // 370: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
+	187, // 371: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
+	189, // 372: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
+	0,   // 373: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
+	317, // [317:374] is the sub-list for method output_type
+	260, // [260:317] is the sub-list for method input_type
+	260, // [260:260] is the sub-list for extension type_name
+	260, // [260:260] is the sub-list for extension extendee
+	0,   // [0:260] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -20403,7 +20563,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   258,
+			NumMessages:   260,
 			NumExtensions: 0,
 			NumServices:   19,
 		},

@@ -1,0 +1,228 @@
+package broker
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/routing"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
+)
+
+const (
+	// RecordIDHeader is the header in which readers find the ID of a record. It is only informative: a record that is
+	// published with this header is never taken for a repeat.
+	RecordIDHeader = "felix-id"
+	// MaxRecordIDBytes limits the ID that a client gives a record.
+	MaxRecordIDBytes = 255
+	// MaxIDsPerPublication limits Publication.IDs. Each record is a separate append, during which the shard's other
+	// writes wait.
+	MaxIDsPerPublication = 1000
+
+	// recordIDWarningLevel is the part of a limit on record IDs from which status reports it.
+	recordIDWarningLevel = 0.8
+	maxRecordIDNotices   = 3
+)
+
+// RecordID identifies a record that must be stored only once.
+type RecordID = log.RecordID
+
+// NewRecordID returns the RecordID for a record with the given ID, key and value.
+func NewRecordID(id string, key, value []byte) RecordID { return log.NewRecordID(id, key, value) }
+
+// ErrIDReused rejects a record whose key and ID belong to a stored record with another value.
+var ErrIDReused = errcode.New(errcode.IDReused,
+	"broker: a record with this key and ID was stored with another value: give each record its own ID")
+
+// RecordOutcome is the result for one record of a Publication with IDs. For a duplicate, it describes the original.
+type RecordOutcome struct {
+	Err         error // as in PublishResult, or ErrIDReused
+	Offset      ids.Offset
+	TimestampMs int64
+	Duplicate   bool
+}
+
+// ValidateRecordID returns an InvalidRequest error if id is empty or too long.
+func ValidateRecordID(id string) error {
+	if len(id) == 0 || len(id) > MaxRecordIDBytes {
+		return errcode.Newf(errcode.InvalidRequest, "a record's ID must have 1 to %d bytes, but has %d",
+			MaxRecordIDBytes, len(id))
+	}
+	return nil
+}
+
+// RequireRecordIDs returns an InvalidRequest error unless the records of t can have IDs. A front end must call it
+// before it sets Publication.IDs.
+func RequireRecordIDs(image *metadata.Image, t *metadata.Topic) error {
+	if err := image.MetadataVersion().Require(metadata.MetadataV3, "a record's ID"); err != nil {
+		return errcode.New(errcode.InvalidRequest, err.Error())
+	}
+	switch {
+	case !t.Durable:
+		return errcode.New(errcode.InvalidRequest, "a record's ID requires a durable topic, but this one is only in memory")
+	case t.Config.IDWindowMs == 0:
+		return errcode.New(errcode.InvalidRequest,
+			"a record's ID requires that the topic's "+kafkaconfig.IDWindowMs+" is above 0")
+	}
+	return nil
+}
+
+// PartitionOfKey applies the partitioner of t to a key that is not nil.
+func PartitionOfKey(t *metadata.Topic, key []byte) int32 {
+	if t.Routing == metadata.RoutingMurmur2 {
+		return int32(routing.Kafka(key, uint32(len(t.Partitions))))
+	}
+	return Route(t, key, true)
+}
+
+// PartitionOfID returns the partition for a record that has an ID but no key. It does not avoid an offline partition,
+// because only that one knows whether it has the record.
+func PartitionOfID(t *metadata.Topic, id string) int32 {
+	return int32(routing.Jump([]byte(id), uint32(len(t.Partitions))))
+}
+
+// checkIDs rejects a Publication whose IDs do not fit it. They may come from another node.
+func (s *Shard) checkIDs(p *Publication) error {
+	// A batch with an invalid ID would be taken for that of a Kafka producer.
+	invalid := slices.ContainsFunc(p.IDs, func(id RecordID) bool { return !id.Valid() })
+	switch {
+	case !s.Durable():
+		return ErrEphemeral
+	case invalid, len(p.IDs) != p.Records, p.Records > MaxIDsPerPublication:
+		return errcode.New(errcode.InvalidRequest, "broker: each record needs one valid ID")
+	}
+	return nil
+}
+
+// appendWithIDs appends each new record of p as a batch of its own, and sets p.Outcomes. They are valid once the log is
+// committed up to the result's Next. After an error, nothing was written or found.
+func (s *Shard) appendWithIDs(p *Publication, cfg *kafkaconfig.TopicConfig) (all log.AppendResult, _ error) {
+	batch := p.Batch.Bytes()
+	h, err := recordbatch.ParseHeader(batch)
+	if err != nil {
+		return all, err
+	}
+	options := recordbatch.BuilderOptions{LogAppendTime: cfg.LogAppendTime, AppendTime: p.timestampMs}
+	if codec, keep := cfg.Codec(); !keep {
+		options.Codec, options.Level = recordbatch.Codec(codec), cfg.CodecLevel()
+	}
+	scratch := s.b.opts.Shared.Pool.Get(len(batch))
+	defer scratch.Release()
+	var failure error // rejects every later record that is new
+	if !p.Admitted {
+		failure = s.account.CheckStorage()
+	}
+	p.Outcomes = make([]RecordOutcome, len(p.IDs))
+	records := recordbatch.Records(h, batch[recordbatch.HeaderSize:])
+	for i, id := range p.IDs {
+		if !records.Next() {
+			return all, errcode.Newf(errcode.Internal, "broker: malformed native batch: record %d is missing", i)
+		}
+		timestampMs := p.timestampMs
+		if p.keepsTimestamps(cfg) {
+			timestampMs = records.Record.Timestamp
+		}
+		single, err := id.AppendBatch(scratch.Bytes()[:0], options, &records.Record, timestampMs, p.timestampMs)
+		var res log.AppendResult
+		if err == nil {
+			res, err = s.appendSingle(single, failure)
+		}
+		p.Outcomes[i] = s.b.metrics.recordIDs.outcomeOf(res, err)
+		// If a later record were stored after a failure, the sender's retry would reverse their order.
+		failure = cmp.Or(failure, err)
+		// A repeat must wait for the commit of the original, which a failover could otherwise lose. So must a reuse.
+		all.Next = max(all.Next, res.Next)
+	}
+	if all.Next == 0 {
+		return all, p.Outcomes[0].Err
+	}
+	return all, nil
+}
+
+func (s *Shard) appendSingle(batch []byte, rejectNew error) (log.AppendResult, error) {
+	h, err := recordbatch.ParseHeader(batch)
+	if err != nil {
+		return log.AppendResult{}, err
+	}
+	return s.term.Append(log.AppendInput{Batch: batch, Header: h, Origin: log.OriginClient, RejectNew: rejectNew})
+}
+
+// outcomeOf converts the result of an append, and counts it.
+func (m *recordIDMetrics) outcomeOf(res log.AppendResult, err error) RecordOutcome {
+	switch {
+	case err != nil:
+		if errcode.Of(err) == errcode.LimitExceeded {
+			m.limited.Inc()
+		}
+		return RecordOutcome{Err: err, Offset: ids.NoOffset}
+	case res.Reused:
+		m.reused.Inc()
+		return RecordOutcome{Err: ErrIDReused, Offset: ids.NoOffset}
+	case res.Duplicate:
+		m.duplicate.Inc()
+	default:
+		m.stored.Inc()
+	}
+	return RecordOutcome{Offset: res.Base, TimestampMs: res.MaxTimestamp, Duplicate: res.Duplicate}
+}
+
+// storedRecords returns how many records of a successful publish were written.
+func (p *Publication) storedRecords() (n int) {
+	if p.IDs == nil && !p.dup {
+		return p.Records
+	}
+	for _, o := range p.Outcomes {
+		if o.Err == nil && !o.Duplicate {
+			n++
+		}
+	}
+	return n
+}
+
+// recordIDUsage returns the used parts of the two limits on the IDs of s, where 1 is full. Both are 0 if it has none.
+func (s *localShard) recordIDUsage() (ofPartition, ofMemory float64) {
+	if s.log == nil || s.log.RecordIDs() == 0 {
+		return 0, 0
+	}
+	account := s.b.opts.Shared.Memory.Share(budget.RecordIDs).For(streamOwner(s.Topic()))
+	return float64(s.log.RecordIDs()) / log.MaxRecordIDs, float64(account.Used()) / float64(max(account.Limit(), 1))
+}
+
+// maxRecordIDUsage returns the highest recordIDUsage on this node.
+func (st *Status) maxRecordIDUsage() (highest float64) {
+	for _, s := range st.registry.all() {
+		ofPartition, ofMemory := s.recordIDUsage()
+		highest = max(highest, ofPartition, ofMemory)
+	}
+	return highest
+}
+
+// RecordIDNotices describes the topics whose record IDs are near a limit on this node, and the remedy. It includes
+// followers, which would reject new IDs after a failover.
+func (st *Status) RecordIDNotices() []string {
+	notices := map[string]string{}
+	for _, s := range st.registry.all() {
+		var limit string
+		ofPartition, ofMemory := s.recordIDUsage()
+		switch {
+		case ofPartition >= recordIDWarningLevel:
+			limit = fmt.Sprintf("%.0f%% of the limit of a partition; add partitions", 100*ofPartition)
+		case ofMemory >= recordIDWarningLevel:
+			limit = fmt.Sprintf("%.0f%% of its owner's share of record_ids; raise memory_budget_bytes", 100*ofMemory)
+		default:
+			continue
+		}
+		t := s.Topic()
+		name := t.FullName() + " of tenant " + t.Tenant
+		notices[name] = fmt.Sprintf("topic %s will reject new record IDs at 100%%, and is at %s, or lower its %s, which is %d",
+			name, limit, kafkaconfig.IDWindowMs, t.Config.IDWindowMs)
+	}
+	return slices.Sorted(maps.Values(notices))[:min(len(notices), maxRecordIDNotices)]
+}

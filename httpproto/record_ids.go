@@ -1,0 +1,86 @@
+package httpproto
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
+)
+
+const (
+	// idempotencyHeader is the header of the IETF's draft-ietf-httpapi-idempotency-key-header.
+	idempotencyHeader = "Idempotency-Key"
+	// maxExplicitIDs limits a batch whose records name their IDs.
+	maxExplicitIDs = 1000
+)
+
+// idempotencyKey returns the request's key without its quotes, or "" if it has none. Some senders add the header to
+// every request, so it is ignored for a topic that cannot check IDs.
+func (c *call) idempotencyKey(t *metadata.Topic) (string, error) {
+	values := c.r.Header[idempotencyHeader]
+	available := len(values) > 0 && broker.RequireRecordIDs(c.s.opts.Broker.Image(), t) == nil
+	if !available {
+		return "", nil
+	}
+	if len(values) > 1 {
+		return "", invalidf("the header %s is repeated", idempotencyHeader)
+	}
+	key := values[0]
+	if len(key) >= 2 && strings.HasPrefix(key, `"`) && strings.HasSuffix(key, `"`) {
+		key = key[1 : len(key)-1]
+	}
+	if err := broker.ValidateRecordID(key); err != nil {
+		return "", invalidf("%s: %w", idempotencyHeader, err)
+	}
+	return key, nil
+}
+
+// setID gives r an ID, and the header that shows it to readers. That replaces the header of a record that was read.
+func (r *newRecord) setID(id string) {
+	isID := func(h recordbatch.RecordHeader) bool { return string(h.Key) == broker.RecordIDHeader }
+	r.id = id
+	r.headers = append(slices.DeleteFunc(r.headers, isID),
+		recordbatch.RecordHeader{Key: []byte(broker.RecordIDHeader), Value: []byte(id)})
+}
+
+// checkExplicitID validates the field id of the record that follows earlier in a batch.
+func checkExplicitID(id *string, earlier []*newRecord) error {
+	switch {
+	case len(earlier) > 0 && (id != nil) != (earlier[0].id != ""):
+		return invalidf("set an id on every record of the batch, or on none")
+	case id == nil:
+		return nil
+	case len(earlier) == maxExplicitIDs:
+		return invalidf("a batch can have at most %d records with an id: split it", maxExplicitIDs)
+	}
+	return broker.ValidateRecordID(*id)
+}
+
+// identifyBatch checks that t accepts the IDs of records. If they have none, it derives them from the request's
+// idempotency key, and returns that.
+func (c *call) identifyBatch(t *metadata.Topic, records []*newRecord) (key string, err error) {
+	if records[0].id != "" {
+		return "", broker.RequireRecordIDs(c.s.opts.Broker.Image(), t)
+	}
+	if key, err = c.idempotencyKey(t); key != "" {
+		for i, r := range records {
+			r.setID(key + "/" + strconv.Itoa(i))
+		}
+	}
+	return key, err
+}
+
+// recordIDs returns the value for operation.IDs.
+func recordIDs(records []*newRecord) []broker.RecordID {
+	if records[0].id == "" {
+		return nil
+	}
+	list := make([]broker.RecordID, len(records))
+	for i, r := range records {
+		list[i] = broker.NewRecordID(r.id, r.key, r.value)
+	}
+	return list
+}
