@@ -91,10 +91,13 @@ func trimLabel(message, label string) string {
 	return message
 }
 
-// Is matches the sentinel for e's code. It also matches ErrOutcomeUnknown if e has ClassOutcomeUnknown.
+// Is matches the sentinel for e's code. It also matches ErrOutcomeUnknown by the class, and ErrIDReused by the reason.
 func (e *Error) Is(target error) bool {
 	if target == ErrOutcomeUnknown {
 		return e.Class == ClassOutcomeUnknown
+	}
+	if target == ErrIDReused {
+		return e.Reason == wire.ReasonIDReused
 	}
 	t, ok := target.(*Error)
 	return ok && t.Code == e.Code && *t == Error{Code: t.Code}

@@ -15,7 +15,8 @@ type route struct {
 	owners    []string // leader address by shard; empty if unknown
 	offline   []bool   // by shard
 	fetchedAt time.Time
-	murmur2   bool // the stream's partitioner is Kafka's instead of mapping
+	murmur2   bool          // the stream's partitioner is Kafka's instead of mapping
+	idWindow  time.Duration // 0 if the stream accepts no record IDs
 }
 
 func newRoute(shards uint32, mapping wire.Mapping, owners []Owner) *route {
@@ -226,6 +227,7 @@ func (c *Client) fetchRoute(ctx context.Context, s Stream) (*route, error) {
 	}
 	r := newRoute(view.Shards, view.Routing, owners)
 	r.murmur2 = view.Partitioner == wire.PartitionerMurmur2
+	r.idWindow = idWindow(view.IDWindowMillis)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.routes) >= maxRoutes {

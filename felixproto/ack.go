@@ -12,7 +12,7 @@ import (
 
 // isOrdered reports whether acks of this format must be sent in request order.
 func (pub *publisher) isOrdered(form ackFormat) bool {
-	return pub.window > 0 && form != ackNone && form != ackConditional && form != ackCommit
+	return pub.window > 0 && form != ackNone && !form.isRequest()
 }
 
 // completeLocally responds to a publish without involving the broker, preserving the ack order.
@@ -109,6 +109,9 @@ func (pub *publisher) ackMessage(p *pendingPublish, res broker.PublishResult) wi
 	if res.Err != nil {
 		return pub.publishErrorResponse(p, res.Err)
 	}
+	if p.format == ackOnce {
+		return pub.onceResponse(p)
+	}
 	if p.format == ackCommit {
 		return &wire.CommitOK{RequestID: p.id, Offset: uint64(res.Offset), History: p.history}
 	}
@@ -140,7 +143,7 @@ func (pub *publisher) publishErrorResponse(p *pendingPublish, err error) wire.Me
 			RequestID: p.id, Reason: wire.RefusedNotLeader, NodeID: owner.NodeID, Addr: owner.Addr,
 			Message: errcode.ClientMessage(err),
 		}
-	case p.format == ackConditional || p.format == ackCommit:
+	case p.format.isRequest():
 		return pub.st.errorResponse(err)
 	}
 	return &wire.PublishError{RequestID: p.id, Failure: pub.st.failure(err)}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
@@ -78,6 +79,9 @@ func (sess *session) handleStreamShards(m *wire.StreamShards, features wire.Feat
 		}
 		if features.Has(wire.FeatureRecords) {
 			view.Partitioner = topic.Routing.String()
+		}
+		if features.Has(wire.FeaturePublishOnce) && broker.RequireRecordIDs(sess.c.s.opts.Broker.Image(), topic) == nil {
+			view.IDWindowMillis = uint64(topic.Config.IDWindowMs)
 		}
 	}
 	return view, nil

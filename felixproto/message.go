@@ -31,6 +31,8 @@ func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 		return st.pub.handleIdempotentPublish(m)
 	case *wire.PublishIf:
 		return st.pub.handleConditionalPublish(m)
+	case *wire.PublishOnce:
+		return st.pub.handlePublishOnce(m)
 	case *wire.ProducerInit:
 		st.respond(st.sess.handleProducerInit(ctx, m))
 	case *wire.Subscribe:

@@ -61,6 +61,8 @@ type publishRequest struct {
 	expected                  ids.Offset               // offset required by a conditional publish, or NoOffset
 	history                   wire.Opt[string]         // token that expected belongs to; if set, the ack has a token
 	header                    recordbatch.RecordHeader // a commit's state changes; Key is nil otherwise
+	once                      *wire.PublishOnce
+	recordIDs                 []broker.RecordID // set together with once
 }
 
 // ackFormat selects the response messages for a publish.
@@ -73,7 +75,12 @@ const (
 	ackIdempotent            // publish_ok, publish_error or publish_refused
 	ackConditional           // publish_ok, publish_refused, not_leader or error; never ordered
 	ackCommit                // commit_ok, publish_refused, not_leader or error; never ordered
+	ackOnce                  // publish_once_ok, not_leader or error; never ordered
 )
+
+// isRequest reports whether the publish is treated like other requests: it is redirected instead of forwarded, and its
+// response is not ordered with the acks.
+func (f ackFormat) isRequest() bool { return f == ackConditional || f == ackCommit || f == ackOnce }
 
 // pendingPublish tracks a publish from admission until its ack is sent. Values are pooled.
 type pendingPublish struct {
@@ -138,13 +145,13 @@ func (pub *publisher) publish(r *publishRequest) error {
 	p.Records, p.Bytes, p.HasHeaders = r.payloads.Count(), r.dataBytes(), r.hasHeaders
 	p.Arrived = startTime
 	p.Expected, p.needsHistory = r.expected, r.history.Set
-	p.Producer, p.Sequence = r.producer, r.sequence
+	p.Producer, p.Sequence, p.IDs = r.producer, r.sequence, r.recordIDs
 	if p.Batch, err = pub.buildBatch(r); err != nil {
 		pub.cancelPublish(p)
 		return pub.rejectPublish(r, err)
 	}
 	// The protocol redirects all but plain publishes.
-	p.Forwardable = p.Producer == 0 && p.format != ackConditional && p.format != ackCommit
+	p.Forwardable = p.Producer == 0 && !p.format.isRequest()
 	pub.lanes.Publish(topic.Shard(partition), &p.Publish)
 	return nil
 }
@@ -157,6 +164,10 @@ func (sess *session) publishTarget(r *publishRequest) (*metadata.Topic, int32, e
 	topic, err := sess.resolveTopic(broker.StreamPublish, r.namespace, r.stream)
 	if err != nil {
 		return nil, 0, err
+	}
+	if r.once != nil {
+		partition, err := partitionOfOnce(sess.c.s.opts.Broker.Image(), topic, r.once, r.key)
+		return topic, partition, err
 	}
 	if (r.format == ackConditional || r.format == ackCommit) && !topic.Durable {
 		return nil, 0,

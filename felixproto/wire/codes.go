@@ -141,6 +141,8 @@ const (
 	ReasonRegionNotRoutable = "region_not_routable" // the shard's region is unreachable from this server
 	ReasonTokenRejected     = "token_rejected"      // with CodeForbidden; the leader rejected a forwarded token
 	ReasonReplaced          = "replaced"            // with CodeNotFound; the stream has another ID than expected
+	ReasonShardsAdded       = "shards_added"        // the stream has more shards than PublishOnce.Shards
+	ReasonIDReused          = "id_reused"           // with CodeInvalidRequest; the ID of a PublishOnce has another value
 	ReasonPublishQueueFull  = "publish_queue_full"  // with CodeOverloaded
 	ReasonTenantQuota       = "tenant_quota"        // with CodeOverloaded; includes a retry delay
 )

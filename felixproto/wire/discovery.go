@@ -55,6 +55,9 @@ type StreamShardsView struct {
 	// Partitioner is how publishers that name the shard map keys: PartitionerMurmur2, or the name of Routing. It is set
 	// exactly if FeatureRecords was negotiated.
 	Partitioner string
+	// IDWindowMillis is how long the shards remember the ID of a PublishOnce. It is 0 if they accept none, and without
+	// FeaturePublishOnce.
+	IDWindowMillis uint64
 }
 
 // PartitionerMurmur2 is the name of Kafka's default partitioner.
@@ -67,6 +70,7 @@ func (m *StreamShardsView) codeFields(c *coder) {
 	num(c, "request_id", &m.RequestID)
 	codeRouting(c, &m.Routing)
 	c.strOmitZero("partitioner", &m.Partitioner)
+	numOmitZero(c, "id_window_ms", &m.IDWindowMillis)
 }
 
 // CacheShards is a request for a cache's shard count. The response is CacheShardsView.

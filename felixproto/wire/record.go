@@ -85,6 +85,23 @@ func AppendRecord(dst []byte, r *Record) []byte {
 	return dst
 }
 
+// Encode returns the encoding of r, which must be smaller than 2 GiB.
+func (r *Record) Encode() []byte {
+	return AppendRecord(make([]byte, 0, payloadPrefix+r.Size()), r)[payloadPrefix:]
+}
+
+// ParseRecord is the inverse of Encode, for a record within the limits of a publish. The key and all values alias b.
+func ParseRecord(b []byte) (r Record, _ Fault) {
+	if _, _, headers, _ := parseRecordStart(b); headers > MaxHeaders { // before their memory is allocated
+		return Record{}, FaultTooManyHeaders
+	}
+	var err error
+	if r.Key, r.Value, r.Headers, err = new(RecordDecoder).Decode(b); err != nil {
+		return Record{}, FaultRecord
+	}
+	return r, r.CheckLimits()
+}
+
 // nullLength is the zigzag encoding of -1.
 const nullLength = 1
 

@@ -65,3 +65,13 @@ func FuzzRecord(f *testing.F) {
 		}
 	})
 }
+
+func FuzzParseRecord(f *testing.F) {
+	f.Add((&Record{Key: []byte("k"), Headers: []RecordHeader{{Key: "h", Value: []byte{}}}}).Encode())
+	f.Add((&Record{Headers: make([]RecordHeader, MaxHeaders+1)}).Encode())
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if r, fault := ParseRecord(b); fault == FaultNone && (string(r.Encode()) != string(b) || len(r.Headers) > MaxHeaders) {
+			t.Errorf("%x was parsed as %+v", b, r)
+		}
+	})
+}

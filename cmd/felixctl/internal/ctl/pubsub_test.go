@@ -42,6 +42,24 @@ func TestProtocolsWriteTheSameRecords(t *testing.T) {
 	run(cli.ExitNotFound, "consume modulo -n 5", "--count")
 }
 
+func TestRecordWithAnIDIsWrittenOnce(t *testing.T) {
+	t.Parallel()
+	run := runner(t, newServer(t).configFlag())
+	run(cli.ExitOK, "topic create -p 1 charges")
+	run(cli.ExitOK, "pub charges 4200 --key c1 --id invoice-17", "offset 0")
+	run(cli.ExitOK, "produce charges 4200 --key c1 --id invoice-17", "offset 0", "already stored")
+	run(cli.ExitRejected, "pub charges 4201 --key c1 --id invoice-17", "another value")
+	for flags, want := range map[string]string{
+		"v --id=": "1 to 255 bytes", "v --id " + strings.Repeat("x", 256): "1 to 255 bytes",
+		"--id a": "one record", "v --id a --count 2": "one record", "v --id a --acks 0": "--acks all",
+		"v --id a --protocol kafka": "requires the native protocol",
+	} {
+		run(cli.ExitUsage, "pub charges "+flags, want)
+	}
+	run(cli.ExitOK, "consume charges -e --format %s,%h;END", "4200,felix-id=invoice-17;END")
+	run(cli.ExitOK, "pub charges 4200 --key c1 --id invoice-18", "offset 1")
+}
+
 const native = "--protocol=native"
 
 func TestPubAndSub(t *testing.T) {

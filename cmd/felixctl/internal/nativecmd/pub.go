@@ -37,7 +37,8 @@ type publisher struct {
 	op   string
 
 	stream    client.Stream
-	partition int32 // negative if the partitioner chooses
+	partition int32  // negative if the partitioner chooses
+	id        string // of the only record, or empty
 }
 
 // NewWriter implements recordio.Protocol.
@@ -57,7 +58,7 @@ func (Protocol) NewWriter(
 		o.Guarantee = client.AtLeastOnce
 	}
 	acks.Ordered = o.Guarantee == client.Idempotent // otherwise a retry can reorder batches
-	w := &publisher{Conn: n, acks: acks, op: "publish to " + s.String(), stream: s, partition: f.Partition}
+	w := &publisher{Conn: n, acks: acks, op: "publish to " + s.String(), stream: s, partition: f.Partition, id: f.ID}
 	if w.p, err = n.NewPublisher(s, o); err != nil {
 		n.Disconnect()
 		return nil, n.WrapError(ctx, w.op, err)
@@ -76,6 +77,10 @@ func (w *publisher) Write(ctx context.Context, r *kgo.Record, line recordio.Line
 	}
 	if r.Partition >= 0 {
 		rec.Shard = new(uint32(r.Partition))
+	}
+	if w.id != "" {
+		w.writeOnce(ctx, rec, line)
+		return nil
 	}
 	onAck := func(ack client.Ack, err error) {
 		addLine := line.Wrap

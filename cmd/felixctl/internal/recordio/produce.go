@@ -33,6 +33,7 @@ type Writer interface {
 // ProduceFlags holds the flags of the produce command.
 type ProduceFlags struct {
 	Compression, Acks string
+	ID                string // of the only record, or empty
 	Partition         int32
 	Idempotent        bool
 
@@ -58,12 +59,16 @@ data, use --whole or --format json. An error names its line and the number of re
 --format json reads what consume -o json prints, and keeps each record's key, value, headers, timestamp and
 partition. Timestamps require the Kafka listener. --partition replaces the partitions, and -1 chooses them by key.
 
+With --id, the command is safe to repeat: within the topic's felix.id.window.ms, a record with the same key and ID
+is stored once, and the command prints its first offset. It takes one record, and uses the native listener.
+
 Keys follow the topic's partitioner. Over Kafka, murmur2 is assumed if you may not read the topic's configs.
 
 If the server becomes unreachable, the command retries until --timeout passes without an acknowledgement.
 On interrupt it reports the number of unacknowledged records and exits with status 130. Those records
 may or may not have been written.`,
 		Example: `  felixctl produce greetings hello --key anna
+  felixctl produce charges 4200 --key c1 --id invoice-17
   printf 'a:1\nb:2\n' | felixctl produce pairs --key-delim :
   felixctl produce orders '{"item": "tea"}' --schema orders-value
   felixctl produce images --file cat.png --whole
@@ -73,6 +78,7 @@ may or may not have been written.`,
 	fl := produce.Flags()
 	f.input.register(fl)
 	f.delivery.register(fl)
+	fl.StringVar(&f.ID, "id", "", "store the record only once under this ID of 1 to 255 bytes (native protocol only)")
 	fl.IntVar(&f.count, "count", 1, "write each record this many times")
 	fl.StringArrayVarP(&f.headers, "header", "H", nil, "add a `name=value` header to every record (repeatable)")
 	fl.Int32VarP(&f.Partition, "partition", "p", -1,
@@ -110,10 +116,25 @@ func (f *ProduceFlags) parse(cmd *cobra.Command, message []string) error {
 	case f.Acks != "all" && f.Idempotent && cmd.Flags().Changed("idempotent"):
 		return cli.UsageErrorf("--idempotent requires acknowledgements from all replicas: use --acks all")
 	}
-	if err := f.delivery.parse(cmd.Flags()); err != nil {
+	if err := cmp.Or(f.delivery.parse(cmd.Flags()), f.checkID(cmd, message)); err != nil {
 		return err
 	}
 	return f.input.validate(message)
+}
+
+// checkID rejects an --id that would not make the command safe to repeat.
+func (f *ProduceFlags) checkID(cmd *cobra.Command, message []string) error {
+	const maxIDBytes = 255
+	switch {
+	case !cmd.Flags().Changed("id"):
+	case f.ID == "" || len(f.ID) > maxIDBytes:
+		return cli.UsageErrorf("--id must have 1 to %d bytes, but has %d", maxIDBytes, len(f.ID))
+	case f.input.readsLines(message) || f.count > 1:
+		return cli.UsageErrorf("--id identifies one record: give a MESSAGE or --whole, without --count")
+	case f.Acks != "all":
+		return cli.UsageErrorf("--id requires acknowledgements from all replicas: use --acks all")
+	}
+	return nil
 }
 
 func parseHeaders(list []string) ([]kgo.RecordHeader, error) {

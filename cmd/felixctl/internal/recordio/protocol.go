@@ -61,7 +61,7 @@ func requiredProtocols(cmd *cobra.Command) (kafka, native string, _ error) {
 		case f.Name == "group", f.Name == "isolation", f.Name == "compression", given == "--acks 1",
 			given == "--protocol kafka":
 			kafka = given
-		case f.Name == "until", f.Name == "transport", given == "--protocol native":
+		case f.Name == "until", f.Name == "id", f.Name == "transport", given == "--protocol native":
 			native = given
 		}
 	})

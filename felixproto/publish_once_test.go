@@ -1,0 +1,45 @@
+package felixproto
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/routing"
+	"github.com/felixlog/felix/metadata"
+)
+
+func TestPublishOnceChoosesTheShardAndRejectsBadRequests(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.meta.change(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV3) })
+	r.createStream("demo", 16, true, func(t *metadata.Topic) { t.Routing = metadata.RoutingMurmur2 })
+	s := r.connect().open("admin")
+	request := func(id string, record wire.Record) *wire.PublishOnce {
+		return &wire.PublishOnce{StreamScope: scope("demo"), ID: []byte(id), Record: record.Encode(), RequestID: 1}
+	}
+	malformed, outdated, missing := request("a", wire.Record{}), request("a", wire.Record{}), request("a", wire.Record{})
+	malformed.Record = append(malformed.Record, 0)
+	outdated.Shards, missing.Shard = wire.Some[uint32](15), wire.Some[uint32](16)
+	for text, m := range map[string]*wire.PublishOnce{
+		"but has 0":                     request("", wire.Record{}),
+		"but has 256":                   request(strings.Repeat("x", 256), wire.Record{}),
+		wire.FaultRecord.Text():         malformed,
+		wire.FaultTooManyHeaders.Text(): request("a", wire.Record{Headers: make([]wire.RecordHeader, wire.MaxHeaders)}),
+		"shards were added":             outdated,
+		errNoShard.Error():              missing,
+	} {
+		s.send(m)
+		if got := expect[*wire.Error](s); !strings.Contains(got.Message, text) {
+			t.Errorf("got %+v, want %q", got, text)
+		}
+	}
+	key := []byte("key")
+	for shard, record := range map[uint32]wire.Record{routing.Jump([]byte("a"), 16): {}, routing.Kafka(key, 16): {Key: key}} {
+		for _, duplicate := range []bool{false, true} {
+			s.send(request("a", record))
+			if got := expect[*wire.PublishOnceOK](s); *got != (wire.PublishOnceOK{RequestID: 1, Shard: shard, Duplicate: duplicate}) {
+				t.Errorf("key %q: got %+v, want shard %d", record.Key, got, shard)
+			}
+		}
+	}
+}

@@ -1,0 +1,42 @@
+package integration
+
+import (
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+func TestPromotedCopyKnowsTheIDsOfItsRecords(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		source := startTarget(t, 1)
+		_, err := kadm.NewClient(source.kafka()).CreateTopic(t.Context(), 1, 1,
+			map[string]*string{"felix.id.window.ms": new("86400000")}, "orders")
+		testutil.Must(t, err)
+		write := func(to *mirrorTarget, id string, offset int64, duplicate bool) {
+			t.Helper()
+			ack, err := to.native().PublishOnce(t.Context(), client.Stream{Name: "orders"}, id, client.Record{Value: []byte(id)})
+			if err != nil || ack.Offset != offset || ack.Duplicate != duplicate {
+				t.Fatalf("%s: got %+v, %v", id, ack, err)
+			}
+		}
+		write(source, "old", 0, false)
+		time.Sleep(61 * time.Minute) // only the window of the source covers this
+		m := startTarget(t, 1).create(source.nodes[0].Addrs().Kafka, apitypes.MirrorSettings{})
+		write(source, "recent", 1, false)
+		m.awaitEnd("orders", 2)
+		m.promote(time.Minute)
+		m.awaitState("orders", apitypes.MirrorStopped)
+
+		write(m, "old", 0, true)
+		m.nodes[0].Restart()
+		write(m, "recent", 1, true)
+		write(m, "new", 2, false)
+		m.expect("orders", "0=old", "1=recent", "2=new")
+	})
+}
