@@ -75,6 +75,7 @@ var benchmarks = []benchmark{
 	{"native-durable", (*bench).nativeDurablePublish, false},
 	{"cache", (*bench).keyValueCache, false},
 	{"http", (*bench).httpAPI, false},
+	{"ids", (*bench).recordIDs, false},
 }
 
 // optionalBenchmarks take a long time and much disk space, or need strace. They run only if -bench names them without a

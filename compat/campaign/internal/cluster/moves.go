@@ -93,7 +93,7 @@ type moveScenario struct {
 
 // RunMoves starts o.Rounds shard moves and disrupts them.
 func RunMoves(ctx context.Context, o campaign.Options) (campaign.Result, error) {
-	only, stream, workloads := o.Only, "", newMoveWorkloads()
+	only, stream, workloads := o.Only, "", withIDWorkloads(newMoveWorkloads())
 	if only == longJobsCase {
 		only, stream, workloads = "kill", renewedStream.Name, map[string]workload{longJobsCase: newLongJobWorkload()}
 	}

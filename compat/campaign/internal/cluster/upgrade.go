@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -37,6 +38,9 @@ const (
 	limitedTopic     = "limited"
 	newConfigCommand = "topic set " + limitedTopic + " --set felix.retention.jobs.bytes=0 --yes"
 )
+
+// uncheckedTopic gets the writes whose IDs must be ignored.
+const uncheckedTopic = "unchecked"
 
 // maxElections limits the restarts after which a given release must lead the controllers. Each has an even chance.
 const maxElections = 15
@@ -83,7 +87,9 @@ func previousRelease(ctx context.Context, o campaign.Options) (string, error) {
 }
 
 func (r *upgradeScenario) play(ctx context.Context) error {
-	if err := errors.Join(r.state.create(ctx, r.deployment), r.createTopic(ctx, limitedTopic, 1, 3)); err != nil {
+	err := errors.Join(r.state.create(ctx, r.deployment), r.createTopic(ctx, limitedTopic, 1, 3),
+		r.createTopic(ctx, uncheckedTopic, 1, 3))
+	if err != nil {
 		return fmt.Errorf("create the idle state: %w", err)
 	}
 	stages, err := r.stages(ctx)
@@ -119,7 +125,11 @@ func (r *upgradeScenario) stages(ctx context.Context) ([]upgradeStage, error) {
 		{"backup", r.backUp}, {"upgrade", r.upgrade}, {"rollback", r.rollBack}, {"second upgrade", r.upgrade},
 	}
 	if !r.finalized {
-		stages = append(stages, upgradeStage{"finalize", r.finalize}, upgradeStage{"downgrade rejected", r.rejectDowngrades})
+		stages = append(stages, upgradeStage{"finalize", r.finalize})
+	}
+	stages = append(stages, upgradeStage{"record IDs", r.startIDWorkloads})
+	if !r.finalized {
+		stages = append(stages, upgradeStage{"downgrade rejected", r.rejectDowngrades})
 	}
 	return append(stages, upgradeStage{"commit", r.state.commit}, upgradeStage{"restore", r.restore}), nil
 }
@@ -263,6 +273,9 @@ func (r *upgradeScenario) checkGates(ctx context.Context) error {
 		if err := r.expectRejection(ctx, n, newConfigCommand, "felixctl "+finalizeCommand); err != nil {
 			return err
 		}
+		if err := r.expectNoIDs(ctx, n); err != nil {
+			return err
+		}
 	}
 	for _, n := range r.nodes {
 		// A node of the previous release that does not relay the request does not know the version.
@@ -270,6 +283,35 @@ func (r *upgradeScenario) checkGates(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// expectNoIDs requires n to reject an explicit record ID, and to store a write with Idempotency-Key and a timestamp in
+// the way of the previous release, which may lead the partition.
+func (r *upgradeScenario) expectNoIDs(ctx context.Context, n *node) error {
+	api, request := harness.HTTPAPI{n.ip + httpPort}, "POST /topics/"+uncheckedTopic+"/batch"
+	return await(ctx, "a write without an ID through "+n.name, func(ctx context.Context) error {
+		response, _, err := api.Do(ctx, request, http.Header{"Idempotency-Key": {"a"}}, []byte(`{"records":[{"timestamp_ms":1}]}`))
+		if err != nil {
+			return err
+		}
+		_, _, err = api.Do(ctx, request, nil, []byte(`{"records":[{"id":"a"}]}`))
+		failure, responded := errors.AsType[*harness.HTTPError](err)
+		if strings.Contains(string(response), "duplicate") || !responded || failure.Status != http.StatusBadRequest {
+			return permanentError{fmt.Errorf("%s used an ID before the version was finalized: %s, %w", n.name, response, err)}
+		}
+		return nil
+	})
+}
+
+// startIDWorkloads adds senders with record IDs, which then run through the remaining restarts.
+func (r *upgradeScenario) startIDWorkloads(ctx context.Context) error {
+	for name, w := range newIDWorkloads() {
+		if err := w.start(ctx, r.deployment); err != nil {
+			return err
+		}
+		r.workloads[name] = w
 	}
 	return nil
 }

@@ -1,0 +1,276 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/compat/campaign/internal/campaign"
+	"github.com/felixlog/felix/compat/harness"
+)
+
+const (
+	// recentIDs is how far back the repeats of old IDs go. They must stay within the default window.
+	recentIDs = 300
+	// sharedKeys is the number of keys whose records compaction removes.
+	sharedKeys = 4
+)
+
+// newIDWorkloads returns the workloads that need metadata version 3.
+func newIDWorkloads() map[string]workload {
+	return map[string]workload{
+		"ids": &idWorkload{name: "ids"}, "ids-compacted": &idWorkload{name: "ids-compacted", compacted: true},
+	}
+}
+
+// withIDWorkloads adds those to workloads, and returns it.
+func withIDWorkloads(workloads map[string]workload) map[string]workload {
+	maps.Copy(workloads, newIDWorkloads())
+	return workloads
+}
+
+// idWorkload sends each record with an ID three times at once: as a single HTTP write and in an HTTP batch, both through
+// random nodes, and with the Go client. Each sender repeats its write until it is acknowledged.
+type idWorkload struct {
+	name      string
+	compacted bool
+	checker   idChecker
+
+	counters
+	d       *deployment
+	api     harness.HTTPAPI
+	native  *client.Client
+	senders loops
+}
+
+// idPosition is where a record is stored.
+type idPosition struct {
+	Partition int32
+	Offset    int64
+}
+
+// idAck is the response to a write. Duplicate is nil if the ID was not checked.
+type idAck struct {
+	idPosition
+	Duplicate *bool
+}
+
+// idSender makes one attempt to write the record with an ID. Its value is the ID.
+type idSender func(ctx context.Context, id string, key []byte) (idAck, error)
+
+func (w *idWorkload) start(ctx context.Context, d *deployment) (err error) {
+	w.d, w.api = d, d.httpAPI()
+	if err := d.create(ctx, "stream", w.name, streamShards, 3, "Quorum"); err != nil {
+		return err
+	}
+	configs := map[string]string{"segment.ms": "10000"}
+	if w.compacted {
+		configs = map[string]string{"segment.ms": "1000", "cleanup.policy": "compact"}
+	}
+	if err := d.alterTopics(ctx, nil, configs, w.name); err != nil {
+		return err
+	}
+	// A node ignores Idempotency-Key until it has learned of the metadata version, but rejects an explicit ID.
+	for _, addr := range w.api {
+		err := await(ctx, "record IDs on "+addr, func(ctx context.Context) error {
+			ack, err := w.sendBatch(ctx, harness.HTTPAPI{addr}, "0", w.keyOf(0))
+			if err == nil {
+				w.checker.ack(0, ack)
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	if w.native, err = d.dialNative(ctx, d.nodes[0]); err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { _ = w.native.Close() })
+	senders := []idSender{w.sendSingle, w.sendNative, func(ctx context.Context, id string, key []byte) (idAck, error) {
+		return w.sendBatch(ctx, w.api, id, key)
+	}}
+	w.add("IDs", 0)
+	n := 0
+	// Stopping the loop does not interrupt a round, so every ID is acknowledged in the end.
+	w.senders.repeat(ctx, 100*time.Millisecond, func(context.Context) {
+		n++
+		var wg sync.WaitGroup
+		for _, send := range senders {
+			wg.Go(func() { w.write(ctx, send, n) })
+		}
+		// Since the first write of this ID, its leader may have changed, and compaction may have removed its record.
+		wg.Go(func() { w.write(ctx, senders[n%len(senders)], n-1-rand.N(min(n, recentIDs))) })
+		wg.Wait()
+		w.add("IDs", 1)
+	})
+	return nil
+}
+
+// keyOf returns the key of the nth record. Even records have one of their own, so compaction never removes them.
+func (w *idWorkload) keyOf(n int) []byte {
+	switch {
+	case n%2 == 0:
+		return fmt.Append(nil, "own-", n)
+	case w.compacted:
+		return fmt.Append(nil, "shared-", n/2%sharedKeys)
+	default:
+		return nil
+	}
+}
+
+// write repeats the nth write until it is acknowledged.
+func (w *idWorkload) write(ctx context.Context, send idSender, n int) {
+	for {
+		attempt, cancel := context.WithTimeout(ctx, callTimeout)
+		ack, err := send(attempt, strconv.Itoa(n), w.keyOf(n))
+		cancel()
+		failure, responded := errors.AsType[*harness.HTTPError](err)
+		switch {
+		case err == nil:
+			w.checker.ack(n, ack)
+			return
+		case errors.Is(err, client.ErrIDReused), responded && failure.Status == http.StatusUnprocessableEntity:
+			w.checker.Failf("ID %d: %v", n, err)
+			return
+		case harness.Sleep(ctx, 50*time.Millisecond) != nil:
+			return
+		}
+	}
+}
+
+func (w *idWorkload) sendSingle(ctx context.Context, id string, key []byte) (ack idAck, _ error) {
+	request := "POST /topics/" + w.name + "/records"
+	if key != nil {
+		request += "?key=" + string(key)
+	}
+	response, _, err := w.api.Do(ctx, request, http.Header{"Idempotency-Key": {id}}, []byte(id))
+	if err == nil {
+		err = json.Unmarshal(response, &ack)
+	}
+	return ack, err
+}
+
+func (w *idWorkload) sendBatch(ctx context.Context, api harness.HTTPAPI, id string, key []byte) (idAck, error) {
+	record := map[string]any{"id": id, "key_base64": key, "value": id}
+	body, _ := json.Marshal(map[string]any{"records": []any{record}}) // cannot fail for these types
+	response, _, err := api.Do(ctx, "POST /topics/"+w.name+"/batch", nil, body)
+	var result struct{ Offsets [1]idAck }
+	if err == nil {
+		err = json.Unmarshal(response, &result)
+	}
+	return result.Offsets[0], err
+}
+
+func (w *idWorkload) sendNative(ctx context.Context, id string, key []byte) (idAck, error) {
+	ack, err := w.native.PublishOnce(ctx, client.Stream{Name: w.name}, id, client.Record{Key: key, Value: []byte(id)})
+	return idAck{idPosition{int32(ack.Shard), ack.Offset}, &ack.Duplicate}, err
+}
+
+func (w *idWorkload) check() []string { return w.checker.Failures() }
+
+func (w *idWorkload) finish(ctx context.Context) (string, error) {
+	w.senders.stop()
+	var stored map[int][]idPosition
+	err := await(ctx, "the records of "+w.name, func(ctx context.Context) (err error) {
+		stored, err = w.readAll(ctx)
+		return err
+	})
+	if err != nil {
+		return "", err
+	}
+	w.checker.compare(stored, func(n int) bool { return w.compacted && n%2 == 1 })
+	return fmt.Sprintf("%d IDs, %d repeats, %d compacted",
+		len(w.checker.positions), w.checker.repeats, len(w.checker.positions)-len(stored)), nil
+}
+
+// readAll returns the positions of the records by ID.
+func (w *idWorkload) readAll(ctx context.Context) (map[int][]idPosition, error) {
+	cl, err := w.d.dialKafka(kgo.ConsumeTopics(w.name), kgo.KeepControlRecords(), kgo.FetchMaxWait(100*time.Millisecond))
+	if err != nil {
+		return nil, err
+	}
+	defer cl.Close()
+	ends, err := kadm.NewClient(cl).ListEndOffsets(ctx, w.name)
+	if err = errors.Join(err, ends.Error()); err != nil {
+		return nil, err
+	}
+	remaining, stored := ends[w.name], map[int][]idPosition{}
+	maps.DeleteFunc(remaining, func(_ int32, end kadm.ListedOffset) bool { return end.Offset == 0 })
+	for len(remaining) > 0 {
+		fetches := cl.PollFetches(ctx)
+		if err := fetches.Err(); err != nil {
+			return nil, err
+		}
+		for r := range fetches.RecordsAll() {
+			if r.Offset >= remaining[r.Partition].Offset-1 {
+				delete(remaining, r.Partition)
+			}
+			if r.Attrs.IsControl() {
+				continue
+			}
+			n, err := strconv.Atoi(string(r.Value))
+			if err != nil {
+				return nil, permanentError{fmt.Errorf("unexpected record %.24q", r.Value)}
+			}
+			stored[n] = append(stored[n], idPosition{r.Partition, r.Offset})
+		}
+	}
+	return stored, nil
+}
+
+// idChecker checks that every acknowledged ID has exactly one record. The zero value is ready.
+type idChecker struct {
+	campaign.Violations
+
+	mu        sync.Mutex
+	positions map[int]idPosition
+	storedBy  map[int]bool // a response has reported the ID as new
+	repeats   int
+}
+
+// ack checks the response to a write of the nth ID. It is safe for concurrent use.
+func (c *idChecker) ack(n int, ack idAck) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.positions == nil {
+		c.positions, c.storedBy = map[int]idPosition{}, map[int]bool{}
+	}
+	if first, known := c.positions[n]; !known {
+		c.positions[n] = ack.idPosition
+	} else if first != ack.idPosition {
+		c.Failf("ID %d was acknowledged at %+v and at %+v", n, first, ack.idPosition)
+	}
+	switch {
+	case ack.Duplicate == nil:
+		c.Failf("ID %d was not checked", n)
+	case *ack.Duplicate:
+		c.repeats++
+	case c.storedBy[n]:
+		c.Failf("ID %d was reported as new twice", n)
+	default:
+		c.storedBy[n] = true
+	}
+}
+
+// compare checks the records in the log against the acknowledgements, once all writes have ended.
+func (c *idChecker) compare(stored map[int][]idPosition, mayBeCompacted func(n int) bool) {
+	for n, want := range c.positions {
+		switch got := stored[n]; {
+		case len(got) == 1 && got[0] == want, len(got) == 0 && mayBeCompacted(n):
+		default:
+			c.Failf("ID %d was acknowledged at %+v, but is stored at %+v", n, want, got)
+		}
+	}
+}
