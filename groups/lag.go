@@ -132,7 +132,9 @@ func (c *Coordinator) EachLag(visit func(topic ids.TopicID, group string, record
 	c.eachShard(func(s *shard) {
 		for _, e := range s.groups {
 			for _, l := range s.lagsLocked(e, img, marks) {
-				visit(l.topic.ID, e.key.Group, l.records)
+				if !l.isPartial { // the sum of the other partitions would look like progress
+					visit(l.topic.ID, e.key.Group, l.records)
+				}
 			}
 		}
 	})
@@ -213,8 +215,9 @@ func groupLabel(id string) string {
 
 // topicLag is a group's consumer lag on one topic.
 type topicLag struct {
-	topic   *metadata.Topic
-	records int64
+	topic     *metadata.Topic
+	records   int64
+	isPartial bool // the high watermark of a partition is unknown
 }
 
 // lagsLocked returns a group's lag per topic, sorted by topic name.
@@ -222,7 +225,7 @@ func (s *shard) lagsLocked(e *groupEntry, img *metadata.Image, marks map[ids.Sha
 	if e.removed {
 		return nil
 	}
-	sums := map[*metadata.Topic]int64{}
+	sums, partial := map[*metadata.Topic]int64{}, map[*metadata.Topic]bool{}
 	for at, o := range e.offsets {
 		t := img.TopicByID(s.topics.id(at))
 		if t == nil {
@@ -230,11 +233,13 @@ func (s *shard) lagsLocked(e *groupEntry, img *metadata.Image, marks map[ids.Sha
 		}
 		if hw, ok := marks[t.Shard(at.partition())]; ok {
 			sums[t] += max(int64(hw)-o.offset, 0)
+		} else {
+			partial[t] = true
 		}
 	}
 	lags := make([]topicLag, 0, len(sums))
 	for t, records := range sums {
-		lags = append(lags, topicLag{t, records})
+		lags = append(lags, topicLag{t, records, partial[t]})
 	}
 	slices.SortFunc(lags, func(a, b topicLag) int {
 		return cmp.Or(cmp.Compare(a.topic.Namespace, b.topic.Namespace), cmp.Compare(a.topic.Name, b.topic.Name))

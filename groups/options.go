@@ -25,6 +25,8 @@ type Options struct {
 	// HighWatermarks returns the known high watermarks of the topics' shards. It is called at most once per scrape,
 	// without locks held. If it is nil, lag is not reported.
 	HighWatermarks func([]ids.TopicID) map[ids.ShardID]ids.Offset
+	// Deleted, if set, is called for each topic in which a deleted group had offsets. It must not block.
+	Deleted func(topic ids.TopicID, group string)
 	// Admit fails while a client must wait for a mirror to copy a group's offsets for a topic. It must not block, and is
 	// optional. hasOffset reports that the group already has an offset in that topic.
 	Admit func(topic ids.TopicID, group, client string, hasOffset bool) error

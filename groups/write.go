@@ -82,7 +82,22 @@ func (s *shard) deleteGroupLocked(e *groupEntry) {
 	for _, tp := range s.txns.partitions(e.key) {
 		s.supersedeLocked(e.key, tp)
 	}
+	s.reportDeletionLocked(e)
 	s.abortLocked(e, ErrNotCoordinator)
+}
+
+// reportDeletionLocked calls Options.Deleted.
+func (s *shard) reportDeletionLocked(e *groupEntry) {
+	if s.c.opts.Deleted == nil {
+		return
+	}
+	topics := map[ids.TopicID]bool{}
+	for at := range e.offsets {
+		topics[s.topics.id(at)] = true
+	}
+	for topic := range topics {
+		s.c.opts.Deleted(topic, e.key.Group)
+	}
 }
 
 // pendingOffsetsLocked returns the partitions for which e has an offset change that is not committed yet.

@@ -27,8 +27,8 @@ func (n *Node) openGroups(ctx context.Context, now func() time.Time) error {
 		MaxGroupSize:          g.MaxSize, MaxGroups: g.MaxGroups,
 		OffsetRetention: g.OffsetsRetention, OffsetMetadataMax: g.OffsetMetadataMax,
 		CommitTimeout: g.OffsetsCommitTimeout, ExpiryInterval: g.OffsetsRetentionCheck,
-		MaxLagSeries: cmp.Or(g.MaxLagSeries, -1),
-		Logger:       n.rootLogger, Registerer: n.registry,
+		MaxLagSeries: cmp.Or(g.MaxLagSeries, -1), Deleted: n.services.lags.ForgetGroup,
+		Logger: n.rootLogger, Registerer: n.registry,
 		Now: now, ClusterNow: n.clock.Now, LatestNow: n.clock.Latest,
 	})
 	if err != nil {

@@ -249,7 +249,8 @@ func (n *Node) serveCalls(ctx context.Context) {
 	n.tasks.onStop(action.Node{
 		Broker: n.broker, Queues: n.services.queues, MaxDecodedBytes: n.maxStoredDecodedBytes(),
 	}.Serve(n.rpc))
-	lags := &brokers.LagRecorder{Queues: n.services.queues.EachLag, Now: n.clock.Now}
+	lags := n.services.lags
+	lags.Queues = n.services.queues.EachLag
 	if n.services.groups != nil {
 		lags.Groups = n.services.groups.EachLag
 	}
@@ -364,6 +365,7 @@ func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOpti
 		return err
 	}
 	n.liveness.startHeartbeats(ctx, &n.tasks, n.broker)
+	n.services.lags = &brokers.LagRecorder{Now: n.clock.Now}
 	n.services.queues = n.newQueueService(opts.Now)
 	if len(n.listeners.kafka) > 0 {
 		if err := n.openGroups(ctx, opts.Now); err != nil {

@@ -29,7 +29,7 @@ func (n *Node) newQueueService(now func() time.Time) *queue.Service {
 		MaxAttempts: c.MaxAttempts, MaxInFlight: c.MaxInFlight, MaxDecodedBytes: n.maxStoredDecodedBytes(),
 		Memory: n.memory.Share(budget.Queues), Logger: n.rootLogger, Registerer: n.registry,
 		Now: now, ClusterNow: n.clock.Now, LatestNow: n.clock.Latest,
-		DeadLetterTarget: n.auth.access.DeadLetterTarget,
+		DeadLetterTarget: n.auth.access.DeadLetterTarget, Deleted: n.services.lags.ForgetQueue,
 	})
 }
 

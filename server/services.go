@@ -13,6 +13,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/admin/console"
+	"github.com/felixlog/felix/admin/console/brokers"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/cache/service"
@@ -50,6 +51,7 @@ type services struct {
 	router        *route.Router       // nil without the broker role
 	caches        *service.Caches     // nil without the broker role
 	queues        *queue.Service
+	lags          *brokers.LagRecorder
 	native        *felixproto.Server // nil if disabled
 	api           *api.Server        // nil if the API and bootstrap listeners are disabled
 	console       *console.Console   // nil if it or the API listener is disabled

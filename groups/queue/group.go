@@ -308,4 +308,7 @@ func (g *group) delete() {
 	// This comes last, because it is the record that removes the group during a replay.
 	g.put(cursorRecord, 0, nil)
 	g.m.removeGroup(g)
+	if deleted := g.m.s.opts.Deleted; deleted != nil {
+		deleted(g.m.shard.Topic, g.name)
+	}
 }

@@ -55,6 +55,8 @@ type Options struct {
 	Image func() *metadata.Image
 	// DeadLetterTarget returns the topic that a queue may copy to now. The default is metadata.DeadLetterTargetOf.
 	DeadLetterTarget func(m *metadata.Image, source *metadata.Topic, group string) (metadata.DeadLetterTarget, error)
+	// Deleted, if set, is called when a group is deleted from a shard of topic. It must not block.
+	Deleted func(topic ids.TopicID, group string)
 	// Publish appends to a dead-letter topic on any node, and waits for the commit. See Remote.Publish.
 	Publish func(context.Context, Copy) error
 	// Extend creates a group at the oldest record of a shard on any node, unless it exists. See Remote.Extend.

@@ -62,3 +62,27 @@ func TestQueueSaysIfItsLagCoversOnlySomePartitions(t *testing.T) {
 	must[int64](t)(q.Seek(t.Context(), 1, client.Earliest()))
 	b.get("/queues").want(http.StatusOK, ">g<").without("of 2 partitions")
 }
+
+func TestRecreatedGroupAndQueueStartWithAnEmptyChart(t *testing.T) {
+	testutil.Slow(t) // a broker records a point every ten seconds
+	t.Parallel()
+	node := servertest.Start(t)
+	q, producer := connect(t, node).Queue(node.CreateStream("orders", 1), "workers"), newProducer(t, node)
+	publishValues(t, node, "orders", slices.Repeat([][]byte{[]byte("x")}, 77)...)
+	commitOffsets(t, producer, "billing", 0)
+	must[int64](t)(q.Seek(t.Context(), 0, client.Earliest()))
+	b := signInByLink(t, node)
+	const oldPoint = "&#34;:77}"
+	paths := []string{"/groups/billing", "/queues/default/orders/workers"}
+	for _, path := range paths {
+		b.await(path, "&#34;age&#34;", oldPoint+"}")
+	}
+
+	must[kadm.DeleteGroupResponse](t)(kadm.NewClient(producer).DeleteGroup(t.Context(), "billing"))
+	must[bool](t)(q.Delete(t.Context(), 0))
+	commitOffsets(t, producer, "billing", 77)
+	must[int64](t)(q.Seek(t.Context(), 0, client.Latest()))
+	for _, path := range paths {
+		b.get(path).want(http.StatusOK).without(oldPoint)
+	}
+}
