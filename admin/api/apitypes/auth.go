@@ -14,7 +14,7 @@ type Explanation struct {
 	Host       string  `json:"host"`
 	Allowed    bool    `json:"allowed"`
 	Rule       *Policy `json:"rule,omitempty" jsonschema_description:"The policy that allows or denies, if there is one."`
-	Note       string  `json:"note,omitempty" jsonschema_description:"What the decision assumes about a person's groups."`
+	Note       string  `json:"note,omitempty" jsonschema_description:"What the decision assumes about a person's groups, or that only ACLs apply."`
 }
 
 // Grouping assigns a role to a principal, a group or another role.
