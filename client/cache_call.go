@@ -119,25 +119,11 @@ func (cn *conn) cacheRoundTrip(ctx context.Context, call *cacheCall, mayOpen boo
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	defer cn.cacheCalls.Add(-1)
-	if cn.cacheCalls.Add(1) == 1 && cn.tcp && len(call.frame) <= pipelineWriteBytes {
+	defer cn.cacheLanes.calls.Add(-1)
+	if cn.cacheLanes.calls.Add(1) == 1 && cn.tcp && len(call.frame) <= pipelineWriteBytes {
 		return cn.soloRoundTrip(ctx, call, mayOpen)
 	}
-	lane := cn.chooseLane(len(call.frame), call.callClass)
-	if !mayOpen && !lane.pipeline.Load().usable() {
-		return nil, errNotOpen
-	}
-	lane.calls.Add(1)
-	defer lane.calls.Add(-1)
-	p, err := lane.open(ctx, cn)
-	if err != nil {
-		return nil, err
-	}
-	m, err := p.roundTrip(ctx, call)
-	if (needsNewToken(err) || rejectsToken(m)) && !p.retired.Swap(true) {
-		_ = p.rs.q.SetReadDeadline(time.Now().Add(cn.c.cfg.RequestTimeout)) // ends it after the calls in flight
-	}
-	return m, err
+	return cn.cacheLanes.roundTrip(ctx, cn, call, defaultFeatures, mayOpen)
 }
 
 func rejectsToken(m wire.Message) bool {

@@ -30,6 +30,12 @@ const (
 	largeRequestBytes = 64 << 10
 )
 
+// laneSet holds a connection's pipelines for one kind of request.
+type laneSet struct {
+	lanes [cacheLanes]cacheLane
+	calls atomic.Int32 // in progress
+}
+
 // cacheLane holds one pipeline, which is opened on demand and replaced after a failure.
 type cacheLane struct {
 	calls    atomic.Int32  // in progress
@@ -63,15 +69,37 @@ type pipelinedCall struct {
 	response chan wire.Message
 }
 
+// roundTrip makes one attempt on a pipeline, whose stream offers features. Unless mayOpen is set, it returns errNotOpen
+// instead of opening one. The caller counts itself in s.calls.
+func (s *laneSet) roundTrip(
+	ctx context.Context, cn *conn, call *cacheCall, features wire.Features, mayOpen bool,
+) (wire.Message, error) {
+	lane := s.chooseLane(len(call.frame), call.callClass)
+	if !mayOpen && !lane.pipeline.Load().usable() {
+		return nil, errNotOpen
+	}
+	lane.calls.Add(1)
+	defer lane.calls.Add(-1)
+	p, err := lane.open(ctx, cn, features, &s.calls)
+	if err != nil {
+		return nil, &notSentError{err}
+	}
+	m, err := p.roundTrip(ctx, call)
+	if (needsNewToken(err) || rejectsToken(m)) && !p.retired.Swap(true) {
+		_ = p.rs.q.SetReadDeadline(time.Now().Add(cn.c.cfg.RequestTimeout)) // ends it after the calls in flight
+	}
+	return m, err
+}
+
 // chooseLane returns a lane that carries calls of the same class and has capacity, or else the least busy lane.
-func (cn *conn) chooseLane(size int, class callClass) *cacheLane {
-	best, hash := &cn.lanes[0], maphash.Comparable(callClassSeed, class)
+func (s *laneSet) chooseLane(size int, class callClass) *cacheLane {
+	best, hash := &s.lanes[0], maphash.Comparable(callClassSeed, class)
 	if size > largeRequestBytes {
 		best.class.Store(0)
 		return best
 	}
-	for i := range cn.lanes {
-		lane := &cn.lanes[i]
+	for i := range s.lanes {
+		lane := &s.lanes[i]
 		calls := lane.calls.Load()
 		// The server batches only the requests that fit in its read buffer.
 		if lane.class.Load() == hash && calls < laneBurst && int(calls+1)*size <= pipelineWriteBytes {
@@ -85,8 +113,10 @@ func (cn *conn) chooseLane(size int, class callClass) *cacheLane {
 	return best
 }
 
-// open returns the lane's pipeline, opening one if necessary.
-func (l *cacheLane) open(ctx context.Context, cn *conn) (*pipeline, error) {
+// open returns the lane's pipeline, opening one if necessary. calls is the argument for writeLoop.
+func (l *cacheLane) open(
+	ctx context.Context, cn *conn, features wire.Features, calls *atomic.Int32,
+) (*pipeline, error) {
 	if p := l.pipeline.Load(); p.usable() {
 		return p, nil
 	}
@@ -100,7 +130,7 @@ func (l *cacheLane) open(ctx context.Context, cn *conn) (*pipeline, error) {
 	if p := l.pipeline.Load(); p.usable() {
 		return p, nil
 	}
-	rs, err := cn.openStream(ctx, streamOptions{flags: defaultFlags, features: defaultFeatures})
+	rs, err := cn.openStream(ctx, streamOptions{flags: defaultFlags, features: features})
 	if err != nil {
 		return nil, err
 	}
@@ -121,7 +151,7 @@ func (l *cacheLane) open(ctx context.Context, cn *conn) (*pipeline, error) {
 			p.fail(p.readLoop())
 			rs.abort()
 		})
-		p.writeLoop(&cn.cacheCalls)
+		p.writeLoop(calls)
 		reading.Wait()
 		p.wakeCallers()
 	})

@@ -141,6 +141,27 @@ func (o *onceCall) attempt(ctx context.Context) (OnceAck, error) {
 	return OnceAck{Ack{Shard: ok.Shard, Offset: clampInt64(ok.Offset)}, ok.Duplicate}, nil
 }
 
+// publishOnce sends m on a pipelined stream, so that concurrent calls share their writes.
+func (cn *conn) publishOnce(ctx context.Context, m *wire.PublishOnce) (wire.Message, error) {
+	// This makes the server respond in the order of the requests.
+	const features = defaultFeatures | wire.FeaturePublishOnce | wire.FeaturePublishPipeline
+	call := cacheCall{
+		callClass{scope: wire.CacheScope{Namespace: m.Namespace, Cache: m.Stream}, shard: int(m.Shard.Value)},
+		wire.AppendMessage(nil, m), time.Now().Add(cn.c.cfg.RequestTimeout),
+	}
+	cn.onceLanes.calls.Add(1)
+	defer cn.onceLanes.calls.Add(-1)
+	resp, err := cn.onceLanes.roundTrip(ctx, cn, &call, features, true)
+	if ok, stored := resp.(*wire.PublishOnceOK); stored && ok.RequestID != m.RequestID {
+		return nil, fmt.Errorf("%w: a response to another request", ErrProtocol)
+	}
+	// A shutdown or a revocation ends the stream with one error for all requests, of which some may have been applied.
+	if _, rejected := errors.AsType[*Error](err); rejected && !errors.As(err, new(*notSentError)) {
+		err = &outcomeUnknownError{err}
+	}
+	return resp, err
+}
+
 // idWindow converts a number of milliseconds, saturating at a century.
 func idWindow(ms uint64) time.Duration {
 	const century = 100 * 365 * 24 * time.Hour

@@ -12,7 +12,7 @@ import (
 
 // isOrdered reports whether acks of this format must be sent in request order.
 func (pub *publisher) isOrdered(form ackFormat) bool {
-	return pub.window > 0 && form != ackNone && !form.isRequest()
+	return pub.window > 0 && form != ackNone && form != ackConditional && form != ackCommit
 }
 
 // completeLocally responds to a publish without involving the broker, preserving the ack order.

@@ -75,11 +75,11 @@ const (
 	ackIdempotent            // publish_ok, publish_error or publish_refused
 	ackConditional           // publish_ok, publish_refused, not_leader or error; never ordered
 	ackCommit                // commit_ok, publish_refused, not_leader or error; never ordered
-	ackOnce                  // publish_once_ok, not_leader or error; never ordered
+	ackOnce                  // publish_once_ok, not_leader or error
 )
 
-// isRequest reports whether the publish is treated like other requests: it is redirected instead of forwarded, and its
-// response is not ordered with the acks.
+// isRequest reports whether the publish is treated like other requests: it is redirected instead of forwarded, and
+// fails with not_leader or error.
 func (f ackFormat) isRequest() bool { return f == ackConditional || f == ackCommit || f == ackOnce }
 
 // pendingPublish tracks a publish from admission until its ack is sent. Values are pooled.

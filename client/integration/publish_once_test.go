@@ -2,7 +2,9 @@ package integration
 
 import (
 	"errors"
+	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -36,6 +38,31 @@ func TestPublishOnceStoresARecordOnce(t *testing.T) {
 	}
 	if ack, err := c.PublishOnce(ctx, stream, strings.Repeat("x", 255), r); err != nil || ack.Offset != 1 {
 		t.Errorf("got %+v, %v", ack, err)
+	}
+}
+
+func TestConcurrentCallsOfPublishOnceGetTheirOwnResults(t *testing.T) {
+	s := startServer(t)
+	c, ctx := s.connect(), testContext(t)
+	stream := s.createStream("once", 1, true)
+	const callers = 200
+	var offsets [2][callers]int64
+	for round := range offsets {
+		var wg sync.WaitGroup
+		for i := range callers {
+			wg.Go(func() {
+				// A rejection is known before the earlier records are committed, and must not overtake their responses.
+				r := client.Record{Headers: make([]client.Header, i%2*wire.MaxHeaders)}
+				ack, err := c.PublishOnce(ctx, stream, strconv.Itoa(i), r)
+				if offsets[round][i] = ack.Offset; (err != nil) != (i%2 == 1) || ack.Duplicate != (err == nil && round == 1) {
+					t.Errorf("round %d, call %d: got %+v, %v", round, i, ack, err)
+				}
+			})
+		}
+		wg.Wait()
+	}
+	if offsets[0] != offsets[1] {
+		t.Errorf("got the offsets %v", offsets)
 	}
 }
 
