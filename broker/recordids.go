@@ -221,7 +221,8 @@ func (st *Status) RecordIDNotices() []string {
 		}
 		t := s.Topic()
 		name := t.FullName() + " of tenant " + t.Tenant
-		notices[name] = fmt.Sprintf("topic %s will reject new record IDs at 100%%, and is at %s, or lower its %s, which is %d",
+		notices[name] = fmt.Sprintf(
+			"topic %s will reject new record IDs at 100%%, and is at %s, or lower its %s, which is %d",
 			name, limit, kafkaconfig.IDWindowMs, t.Config.IDWindowMs)
 	}
 	return slices.Sorted(maps.Values(notices))[:min(len(notices), maxRecordIDNotices)]

@@ -63,8 +63,8 @@ func (r *recovery) snapshotAt(end ids.Offset) *producerSnapshot {
 	return r.recoveredState.producers.snapshot(end)
 }
 
-// rebuildEarlierSnapshots schedules the snapshots that the segments before end lack. Recovery has resumed from a checkpoint,
-// but a truncation or the next roll makes that useless.
+// rebuildEarlierSnapshots schedules the snapshots that the segments before end lack. Recovery has resumed from a
+// checkpoint, but a truncation or the next roll makes that useless.
 func (r *recovery) rebuildEarlierSnapshots(end ids.Offset) {
 	if len(r.rebuilt) == 0 && slices.Contains(r.snapshots, end) {
 		return
