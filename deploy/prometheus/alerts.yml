@@ -86,6 +86,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A tenant or namespace has used over 90% of a quota. Run felixctl quota ls."
+      - alert: FelixRecordIDsNearlyFull
+        expr: felix_broker_record_id_usage_ratio >= 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A topic on {{ $labels.instance }} is near its limit of record IDs, and will then reject new ones. Run felixctl cluster status."
       - alert: FelixQueueNearRetention
         expr: felix_queue_retention_used_ratio >= 0.8
         for: 5m

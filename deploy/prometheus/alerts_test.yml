@@ -125,6 +125,14 @@ tests:
         exp_samples: [{labels: '{alertname="FelixQuotaNearlyFull",cluster="bad"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'felix_broker_record_id_usage_ratio{job="felix",cluster="good"}', values: '0.5x60'}
+      - {series: 'felix_broker_record_id_usage_ratio{job="felix",cluster="bad"}', values: '0.8x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixRecordIDsNearlyFull",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'felix_queue_retention_used_ratio{job="felix",cluster="good"}', values: '0.5x60'}
       - {series: 'felix_queue_retention_used_ratio{job="felix",cluster="bad"}', values: '0.8x60'}
     promql_expr_test:

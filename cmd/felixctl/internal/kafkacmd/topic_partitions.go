@@ -44,6 +44,7 @@ Partitions cannot be removed.`,
 				name, units.CountNoun(before, "partition"))
 		}
 		a.Warnf("keys may move to other partitions, so a key's new records can be read before its older ones; " +
+			"a write with an ID that is repeated across this change can be stored twice, unless it names its partition; " +
 			"consumer groups that start at the latest offset can miss the first records of the new partitions")
 		groups, failed := a.orderedQueues(ctx, t)
 		if len(groups) > 0 {

@@ -44,6 +44,8 @@ var headlines = []headline{
 	{"Cache reads over HTTP", "http/cache-read", ""},
 	{"Single records over HTTP", "http/produce", ""},
 	{"Jobs over HTTP", "http/job", ""},
+	{"Writes with IDs over HTTP", "ids/http", "felix, without IDs"},
+	{"Writes with IDs from Go", "ids/jetstream", "jetstream"},
 	{"Start-up with no data", "startup/empty", "kafka"},
 	{"Restart with 8 GB in 1,000 partitions", "storage/restart-8GB", "kafka"},
 	{"Restart with 24 GB in 1,000 partitions", "storage/restart-24GB", ""},
