@@ -17,7 +17,8 @@ func TestHTTPGuideWorks(t *testing.T) {
 	}
 	out := run(t, "make run\nexport PATH=\"$PWD/bin:$PATH\"\n"+script.String())
 	for _, want := range []string{
-		`"key":null,"value":"cat.png","headers":[]}],"visibility_ms":30000}`, `{"failed":[]}`, `"name":"source","value":"web"`,
+		`"key":null,"value":"cat.png","headers":[{"name":"felix-id","value":"upload-1"}]}],"visibility_ms":30000}`,
+		`{"failed":[]}`, `"name":"source","value":"web"`,
 		`"key":"\"carol\""`, "signed in", "precondition_failed", `{"value":1,"ttl_ms":`, `{"outcome":"cancelled"}`, `{"dead_letters":[]`,
 		`"value":"one more"`, `"duplicate":true`,
 	} {
