@@ -61,7 +61,7 @@ func queuePermission(m wire.GroupRequest) string {
 	switch m.(type) {
 	case *wire.GroupPoll, *wire.GroupAck, *wire.GroupNack, *wire.GroupExtend, *wire.GroupDeadLetter,
 		*wire.GroupAckBatch, *wire.GroupDeadLetters, *wire.GroupDescribe, *wire.GroupCancel, *wire.GroupCancelRecord,
-		unbatchedAck:
+		*wire.GroupJobs, *wire.GroupJob, unbatchedAck:
 		return permissionConsume
 	}
 	return permissionManageGroup

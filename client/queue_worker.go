@@ -23,6 +23,9 @@ var errClaimEnded = fmt.Errorf("%w: the claim could not be extended in time", Er
 // cancelled if the claim is lost or WorkOptions.DrainTimeout passes. On an ordered queue it is also cancelled shortly
 // before a claim that could not be extended ends. The handler must then return at once, because another worker may get
 // its key. A job can be delivered more than once.
+//
+// The error's text is stored with the job, as by Queue.Fail. Whoever may consume the queue or read its dead-letter topic
+// can see it.
 type JobHandler func(ctx context.Context, job Job) error
 
 // WorkOptions configures Queue.Work. Zero fields use their defaults.
@@ -365,9 +368,10 @@ func (w *worker) sendResult(ctx context.Context, c *claim, failure error) error 
 	case failure == nil:
 		return w.q.Ack(ctx, c.job)
 	case errors.Is(failure, ErrDeadLetter):
-		return w.q.DeadLetter(ctx, c.job)
+		return w.q.Reject(ctx, c.job, failure)
 	}
-	return w.q.Nack(ctx, c.job, c.backoff<<min(max(c.job.Attempts-1, 0), 10))
+	_, err := w.q.Fail(ctx, c.job, c.backoff<<min(max(c.job.Attempts-1, 0), 10), failure)
+	return err
 }
 
 // ackInBackground finishes a job when its batch of acks returns. A goroutine for each job would cost more than a short

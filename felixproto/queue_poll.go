@@ -32,11 +32,12 @@ func (st *stream) handleGroupPoll(
 	defer st.sess.guardAccess(func(g *auth.Grants) bool {
 		return g.AllowedGroup(auth.GroupConsume, m.TenantID, m.Namespace, m.Stream, m.Group)
 	}, cancel)()
+	name := cmp.Or(m.Consumer.Value, connlimit.IP(st.c.q.RemoteAddr()).String())
 	records, err := q.Poll(ctx, queue.PollRequest{
 		Reader: reader, MaxRecords: int(min(m.MaxRecords, math.MaxInt32)),
 		Wait: clampMillis(m.WaitMillis), Visibility: clampMillis(m.VisibilityMillis), Reclaim: m.Reclaim,
-		Consumer:  queue.Consumer{Principal: st.sess.identity.Principal, Name: m.Consumer.Value, Connection: st.c.id},
-		Worker:    st.sess.identity.Principal + "/" + cmp.Or(m.Consumer.Value, connlimit.IP(st.c.q.RemoteAddr()).String()),
+		Consumer: queue.Consumer{Principal: st.sess.identity.Principal, Name: m.Consumer.Value, Connection: st.c.id},
+		Worker:   st.sess.identity.Principal + "/" + name, WorkerName: name,
 		WaitOnly:  m.MaxRecords == 0 && m.WaitMillis > 0 && st.features.Has(wire.FeatureGroupWait),
 		WantNonce: m.WantNonce && m.WantStreamID,
 	})

@@ -1,13 +1,10 @@
 package httpproto
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
-	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -22,78 +19,14 @@ import (
 )
 
 const (
-	// listingTime is how long a listing keeps adding to its page, over all partitions and on each leader.
-	listingTime = time.Second
 	// maxSpanOffsets is the distance up to which dead letters are read together, which decodes a shared batch once.
 	maxSpanOffsets = 1000
 	// allOffsets is the operation.Offset that selects every dead letter of a partition.
 	allOffsets ids.Offset = -1
 )
 
-// parseListingStart parses the parameter from of a listing, which has the form PARTITION:OFFSET.
-func parseListingStart(text string) (partition int64, offset ids.Offset, _ error) {
-	before, after, _ := strings.Cut(text, ":")
-	p, partitionErr := strconv.ParseUint(before, 10, 31)
-	o, offsetErr := strconv.ParseUint(after, 10, 63)
-	if cmp.Or(partitionErr, offsetErr) != nil {
-		return 0, 0, invalidf("from must have the form PARTITION:OFFSET, as next has in the previous page")
-	}
-	return int64(p), ids.Offset(o), nil
-}
-
 func listDeadLetters(c *call) (response, error) {
-	limit, limitErr := c.number("limit", 1, maxReadRecords, defaultReadRecords)
-	first, from, startErr := parseListingStart(cmp.Or(c.query.Get("from"), "0:0"))
-	form := encoding(c.query.Get("encoding"))
-	if err := cmp.Or(limitErr, startErr, form.validate()); err != nil {
-		return response{}, err
-	}
-	op := operation{Kind: opDeadLetters, Offset: from, Limit: int(limit), MaxBytes: pageSize(int(limit))}
-	t, err := c.openQueue(&op)
-	if err != nil {
-		return response{}, err
-	}
-	partition, err := c.checkPartition(t, first)
-	if err := cmp.Or(err, c.chargeQuota(metadata.ConsumerByteRate, 0)); err != nil {
-		return response{}, err
-	}
-	var letters [][]byte
-	for start := time.Now(); int(partition) < len(t.Partitions); partition, op.Offset = partition+1, 0 {
-		if op.Limit == 0 || op.MaxBytes <= 0 || time.Since(start) > listingTime {
-			break
-		}
-		var res result
-		if len(letters) > 0 {
-			// The next page reports an error, or has the memory for a record that does not fit.
-			if res, err = c.run(partition, op); err != nil || res.NeedBytes > 0 {
-				break
-			}
-		} else if res, err = c.withMemory(&op, func() (result, error) { return c.run(partition, op) }); err != nil {
-			return response{}, c.inPartition(partition, err)
-		}
-		letters, op.Limit = append(letters, res.Records...), op.Limit-len(res.Records)
-		op.MaxBytes = min(op.MaxBytes, pageBytes) // any further memory was for one large record or batch
-		for _, letter := range res.Records {
-			op.MaxBytes -= len(letter)
-		}
-		if res.Offset != ids.NoOffset {
-			op.Offset = res.Offset
-			break
-		}
-	}
-	form.apply(letters)
-	next := "null"
-	if int(partition) < len(t.Partitions) {
-		next = fmt.Sprintf(`"%d:%d"`, partition, op.Offset)
-	}
-	return c.recordsResponse("dead_letters", letters, `"next":%s`, next), nil
-}
-
-// inPartition names the partition of an error, so that a client can continue with the next one.
-func (c *call) inPartition(partition int32, err error) error {
-	e := *c.errorOf(err)
-	e.message = fmt.Sprintf("partition %d: %s", partition, e.message)
-	return &e
+	return c.listQueue("dead_letters", operation{Kind: opDeadLetters})
 }
 
 // deadLetters returns a page of one partition's dead letters with their records. The result's offset is where to
@@ -104,16 +37,14 @@ func (s *Server) deadLetters(ctx context.Context, req *request, shard *broker.Sh
 	if err != nil {
 		return res, err
 	}
-	limit := min(op.Limit, maxReadRecords, queue.MaxListedDeadLetters-1)
-	letters, err := q.DeadLetters(ctx, op.Offset, limit+1) // the last one shows whether there are more
+	letters, next, err := q.FailedJobs(ctx, op.Offset, min(op.Limit, maxReadRecords))
 	if err != nil {
 		return res, err
 	}
 	p := s.newPage(ctx, shard, op.MaxBytes)
-	wanted := letters[:min(limit, len(letters))]
-	for start := time.Now(); err == nil && len(res.Records) < len(wanted); {
+	for start := time.Now(); err == nil && len(res.Records) < len(letters); {
 		var encoded [][]byte
-		encoded, err = p.readDeadLetters(wanted[len(res.Records):])
+		encoded, err = p.readDeadLetters(letters[len(res.Records):])
 		res.Records = append(res.Records, encoded...)
 		if p.full || time.Since(start) > listingTime {
 			break
@@ -125,7 +56,7 @@ func (s *Server) deadLetters(ctx context.Context, req *request, shard *broker.Sh
 		}
 		return res, err
 	}
-	res.Offset = ids.NoOffset
+	res.Offset = next
 	if len(res.Records) < len(letters) {
 		res.Offset = letters[len(res.Records)].Offset
 	}
@@ -133,7 +64,7 @@ func (s *Server) deadLetters(ctx context.Context, req *request, shard *broker.Sh
 }
 
 // readDeadLetters encodes the first few of letters, which must not be empty, as far as the page has capacity.
-func (p *page) readDeadLetters(letters []queue.DeadLetter) (encoded [][]byte, _ error) {
+func (p *page) readDeadLetters(letters []queue.FailedJob) (encoded [][]byte, _ error) {
 	isDead := map[ids.Offset]bool{}
 	span := queue.Span{From: letters[0].Offset}
 	for _, l := range letters {
@@ -146,28 +77,19 @@ func (p *page) readDeadLetters(letters []queue.DeadLetter) (encoded [][]byte, _ 
 	if _, outside := errors.AsType[*errcode.RangeError](err); outside && span.Next < p.shard.Bounds().Start {
 		err = nil // retention has just passed the span, which the next call sees
 	}
-	records := map[ids.Offset]queue.Record{}
-	for _, r := range span.Records {
-		records[r.Offset] = r
+	records := map[ids.Offset]*queue.Record{}
+	for i, r := range span.Records {
+		records[r.Offset] = &span.Records[i]
 	}
 	for _, l := range letters {
 		if l.Offset >= min(span.Next, span.End) {
 			break
 		}
-		encoded = append(encoded, encodeDeadLetter(p.shard.ID().Partition, l, records))
+		out := fmt.Appendf(nil, `{"reason":"%v","attempts":%d,"failed_at_ms":%d,`, l.Reason, l.Attempts, l.UnixMs)
+		out = appendFailure(out, l.Failure)
+		encoded = append(encoded, appendRecord(out, p.shard.ID().Partition, l.Offset, records[l.Offset]))
 	}
 	return encoded, err
-}
-
-func encodeDeadLetter(partition int32, l queue.DeadLetter, records map[ids.Offset]queue.Record) []byte {
-	out := fmt.Appendf(nil, `{"reason":"%v","attempts":%d,"failed_at_ms":%d,`, l.Reason, l.Attempts, l.UnixMs)
-	problem := "the record was deleted"
-	if r, found := records[l.Offset]; found && !r.Undeliverable {
-		return append(out, r.Payload[1:]...)
-	} else if found {
-		problem = undeliverableText
-	}
-	return fmt.Appendf(out, `"partition":%d,"offset":%d,"error":%q}`, partition, l.Offset, problem)
 }
 
 // deadLetterRequest selects one dead letter, or all of a queue.

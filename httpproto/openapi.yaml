@@ -251,6 +251,46 @@ paths:
                   next: {type: string, nullable: true, description: "The from of the next request, or null after the last page."}
         default: {$ref: "#/components/responses/Error"}
 
+  /topics/{topic}/queues/{queue}/jobs:
+    get:
+      operationId: list_jobs
+      summary: List unfinished jobs with their records, by partition and offset, up to about 1 MiB. This claims nothing.
+      parameters:
+        - $ref: "#/components/parameters/topic"
+        - $ref: "#/components/parameters/queue"
+        - {name: state, in: query, schema: {type: string, enum: [ready, waiting, blocked, claimed, dead]}, description: The default is all but dead.}
+        - {name: from, in: query, schema: {type: string, pattern: "^[0-9]+:[0-9]+$"}, description: "PARTITION:OFFSET, as in next."}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
+        - {name: encoding, in: query, schema: {$ref: "#/components/schemas/Encoding"}}
+      responses:
+        "200":
+          description: One page, which may be empty even if it is not the last.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [jobs, next]
+                properties:
+                  jobs: {type: array, items: {$ref: "#/components/schemas/JobStatus"}}
+                  next: {type: string, nullable: true, description: "The from of the next request, or null after the last page."}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}/queues/{queue}/jobs/{partition}/{offset}:
+    get:
+      operationId: describe_job
+      summary: Show the state of one job. This claims nothing.
+      parameters:
+        - $ref: "#/components/parameters/topic"
+        - $ref: "#/components/parameters/queue"
+        - $ref: "#/components/parameters/partition"
+        - {name: offset, in: path, required: true, schema: {type: integer, format: int64, minimum: 0}, example: 0}
+        - {name: encoding, in: query, schema: {$ref: "#/components/schemas/Encoding"}}
+      responses:
+        "200":
+          description: The job.
+          content: {application/json: {schema: {$ref: "#/components/schemas/JobStatus"}}}
+        default: {$ref: "#/components/responses/Error"}
+
   /topics/{topic}/queues/{queue}/redrive:
     post:
       operationId: redrive
@@ -327,6 +367,7 @@ paths:
               properties:
                 receipts: {$ref: "#/components/schemas/Receipts"}
                 delay_ms: {type: integer, format: int64, minimum: 0, description: "The default is the queue's backoff, or else 5 s. Both double with each attempt."}
+                error: {$ref: "#/components/schemas/ErrorText"}
       responses:
         "200": {$ref: "#/components/responses/Finished"}
         default: {$ref: "#/components/responses/Error"}
@@ -356,7 +397,17 @@ paths:
       operationId: reject
       summary: Make jobs dead letters.
       parameters: [{$ref: "#/components/parameters/topic"}, {$ref: "#/components/parameters/queue"}]
-      requestBody: {$ref: "#/components/requestBodies/Receipts"}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              required: [receipts]
+              properties:
+                receipts: {$ref: "#/components/schemas/Receipts"}
+                error: {$ref: "#/components/schemas/ErrorText"}
       responses:
         "200": {$ref: "#/components/responses/Finished"}
         default: {$ref: "#/components/responses/Error"}
@@ -641,6 +692,29 @@ components:
             reason: {type: string, description: "Such as attempts_exhausted or rejected."}
             attempts: {type: integer}
             failed_at_ms: {type: integer, format: int64}
+            last_failure: {$ref: "#/components/schemas/Failure"}
+    JobStatus:
+      allOf:
+        - $ref: "#/components/schemas/Record"
+        - required: [state]
+          description: A finished job has only its state and position.
+          properties:
+            state: {type: string, enum: [ready, waiting, blocked, claimed, dead, finished]}
+            attempts: {type: integer}
+            due_ms: {type: integer, format: int64, description: When a waiting job becomes ready.}
+            worker: {type: string, description: "Of a claimed job, unless an earlier leader delivered it."}
+            reason: {type: string, description: Of a dead job.}
+            last_failure: {$ref: "#/components/schemas/Failure"}
+    Failure:
+      type: object
+      description: The latest error that was reported for a job.
+      required: [error, attempt, at_ms]
+      properties:
+        error: {type: string}
+        worker: {type: string}
+        attempt: {type: integer}
+        at_ms: {type: integer, format: int64}
+    ErrorText: {type: string, description: "Why the jobs have failed. The first 1,024 bytes are stored."}
     Receipts: {type: array, minItems: 1, maxItems: 1000, items: {type: string}}
     Encoding:
       type: string

@@ -41,6 +41,9 @@ const (
 	opDeadLetters
 	opRedrive
 	opDiscard
+	// These require metadata version 3.
+	opJobs
+	opJob
 )
 
 func (k opKind) publishes() bool { return k == opPublish || k == opAdmit || k == opPublishAdmitted }
@@ -72,6 +75,8 @@ type operation struct {
 	Deliveries    []queue.Delivery
 	// ReadsKafkaGroup is set for an opClaim by the node that authorizes it; see queue.Queue.
 	ReadsKafkaGroup bool
+	Error           string // of an opNack or opReject; see queue.Update
+	State           string // the queue.JobState that an opJobs selects
 
 	Call cache.Request
 }
@@ -108,10 +113,10 @@ type request struct {
 	Operation  operation
 }
 
-// forVersion returns req without the history token if the cluster may have a node of 0.3.0, which would reject it.
+// forVersion returns req without its optional fields if the cluster may have a node of 0.3.0, which would reject them.
 func (req request) forVersion(v metadata.MetadataVersion) request {
 	if v < metadata.MetadataV3 {
-		req.Operation.History = ""
+		req.Operation.History, req.Operation.Error = "", ""
 	}
 	return req
 }
@@ -155,7 +160,7 @@ func (s *Server) authorize(client *auth.Identity, op *operation) error {
 			action = auth.GroupManage
 		}
 		allowed = g.AllowedGroup(action, client.Tenant, op.Namespace, op.Name, op.Queue)
-		describes := kind == opDepth || kind == opDeadLetters
+		describes := kind == opDepth || kind == opDeadLetters || kind == opJobs || kind == opJob
 		if allowed && describes && g.Denied(auth.KafkaDescribe, auth.KafkaGroupObject, op.Queue) {
 			s.opts.Audit.Denied(actorOf(client), auth.KafkaDescribe.String(), object.String())
 			return errcode.Newf(errcode.UnauthorizedTopic, "an ACL denies Describe on the group %.256q", op.Queue)
@@ -335,6 +340,8 @@ func (s *Server) execute(ctx context.Context, req *request) (result, error) {
 		return s.cancel(ctx, req, shard)
 	case opDeadLetters:
 		return s.deadLetters(ctx, req, shard)
+	case opJobs, opJob:
+		return s.inspect(ctx, req, shard)
 	case opRedrive, opDiscard:
 		return s.changeOnLeader(ctx, req, shard)
 	case opAck, opNack, opExtend, opReject:

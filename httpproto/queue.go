@@ -5,6 +5,8 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/binary"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -28,6 +30,8 @@ import (
 const (
 	maxClaimedJobs, maxReceipts = 100, 1000
 	maxWorkerBytes              = 128
+	// maxFinishBytes limits a body with receipts. It has room for an error with a long stack trace.
+	maxFinishBytes = 1 << 20
 
 	// defaultBackoff delays the first retry on a queue without a backoff, as in the Go client's Queue.Work. It doubles
 	// with each attempt, so five attempts outlast an outage of a minute.
@@ -228,7 +232,7 @@ func (s *Server) claim(ctx context.Context, req *request, t *metadata.Topic) (re
 			res.Duration = min(cmp.Or(op.Duration, q.Settings().Visibility), s.opts.Queues.MaxVisibility())
 			c.poller, err = q.NewPoller(ctx, queue.PollRequest{
 				Reader: p, Visibility: op.Duration, Consumer: req.consumer(), Worker: req.Principal + "/" + op.Worker,
-				WantNonce: true,
+				WorkerName: op.Worker, WantNonce: true,
 			})
 		}
 		if err == nil {
@@ -279,9 +283,26 @@ func (s *Server) awaitJob(ctx context.Context, req *request, t *metadata.Topic) 
 }
 
 type finishRequest struct {
-	Receipts     []string `json:"receipts"`
-	DelayMs      *int64   `json:"delay_ms"`
-	VisibilityMs *int64   `json:"visibility_ms"`
+	Receipts     []string       `json:"receipts"`
+	DelayMs      *int64         `json:"delay_ms"`
+	VisibilityMs *int64         `json:"visibility_ms"`
+	Error        jsontext.Value `json:"error"`
+}
+
+// finishJSON accepts an error text that a worker has cut within a character, because that must not fail its nack.
+var finishJSON = json.JoinOptions(strictJSON, jsontext.AllowInvalidUTF8(true))
+
+// errorText returns the start of the field error. Any other value than a string stands for its JSON text.
+func (r *finishRequest) errorText() string {
+	text := []byte(r.Error)
+	switch r.Error.Kind() {
+	case 'n':
+		text = nil
+	case '"':
+		text, _ = jsontext.AppendUnquote(nil, text) // invalid UTF-8 is replaced despite the error
+	default:
+	}
+	return queue.CutFailure(string(text))
 }
 
 func (r *finishRequest) validate(kind opKind) error {
@@ -290,6 +311,8 @@ func (r *finishRequest) validate(kind opKind) error {
 		return invalidf(`the body must have the form {"receipts":["..."]}, with 1 to %d receipts`, maxReceipts)
 	case r.DelayMs != nil && kind != opNack, r.VisibilityMs != nil && kind != opExtend:
 		return invalidf("only nack takes delay_ms, and only extend takes visibility_ms")
+	case r.errorText() != "" && kind != opNack && kind != opReject:
+		return invalidf("only nack and reject take error")
 	}
 	return cmp.Or(checkRange("delay_ms", r.DelayMs, 0, maxDuration.Milliseconds()),
 		checkRange("visibility_ms", r.VisibilityMs, 1, maxDuration.Milliseconds()))
@@ -299,13 +322,14 @@ func (r *finishRequest) validate(kind opKind) error {
 func finishJobs(kind opKind) func(*call) (response, error) {
 	return func(c *call) (response, error) {
 		var req finishRequest
-		if err := c.decode(&req); err != nil {
+		body, err := c.body(maxFinishBytes)
+		if err == nil && len(body) > 0 {
+			err = decodeJSON(body, &req, finishJSON)
+		}
+		if err := cmp.Or(err, req.validate(kind)); err != nil {
 			return response{}, err
 		}
-		if err := req.validate(kind); err != nil {
-			return response{}, err
-		}
-		op := operation{Kind: kind, Duration: millis(cmp.Or(req.DelayMs, req.VisibilityMs))}
+		op := operation{Kind: kind, Duration: millis(cmp.Or(req.DelayMs, req.VisibilityMs)), Error: req.errorText()}
 		if req.DelayMs != nil {
 			op.Duration = max(op.Duration, time.Millisecond) // 0 would select the queue's backoff
 		}
@@ -411,7 +435,7 @@ func (s *Server) finish(ctx context.Context, req *request, shard *broker.Shard) 
 	}
 	updates := make([]queue.Update, len(op.Deliveries))
 	for i, d := range op.Deliveries {
-		updates[i] = queue.Update{Delivery: d, Duration: op.Duration}
+		updates[i] = queue.Update{Delivery: d, Duration: op.Duration, Error: op.Error}
 		switch {
 		case op.Duration != 0:
 		case op.Kind == opExtend:

@@ -153,6 +153,8 @@ func endpoints() []endpoint {
 			[]string{"from", "limit", "encoding"},
 			listDeadLetters,
 		},
+		{http.MethodGet, group + "/jobs", "list_jobs", []string{"state", "from", "limit", "encoding"}, listJobs},
+		{http.MethodGet, group + "/jobs/{partition}/{offset}", "describe_job", []string{"encoding"}, describeJob},
 		{http.MethodPost, group + "/redrive", "redrive", nil, changeDeadLetters(opRedrive, "group_redrive")},
 		{http.MethodPost, group + "/discard", "discard", nil, changeDeadLetters(opDiscard, "group_discard")},
 		{http.MethodPost, group + "/claim", "claim", nil, claimJobs},

@@ -20,6 +20,7 @@ func (f *shareFetch) openPoller(p *sharePart) (err error) {
 	req := queue.PollRequest{
 		Reader: &p.reader, Consumer: f.session.consumer, MustExist: true,
 		WholeBatches: f.req.ShareAcquireMode != recordLimitMode, Worker: f.session.key.member,
+		WorkerName: f.session.key.member,
 	}
 	if p.poller, err = p.queue.NewPoller(ctx, req); !errors.Is(err, queue.ErrNoGroup) {
 		return err

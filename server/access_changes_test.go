@@ -58,7 +58,7 @@ var operations = []operation{
 	{"write", "POST /topics/orders/records", func(s *securedNode) kmsg.Request { return s.request(kmsg.Produce, 9) }},
 	{"read public", "GET /topics/public/partitions/0/records", fetchOf("public")},
 	{name: "own queue", http: "GET /topics/jobs/queues/own/dead-letters"},
-	{name: "other queue", http: "GET /topics/jobs/queues/other/dead-letters"},
+	{name: "other queue", http: "GET /topics/jobs/queues/other/jobs"},
 }
 
 // initialRules allow the operations. The first one is a policy of each person, and the rest belong to a role.

@@ -94,7 +94,9 @@ func TestHTTPDenialOfDescribeOnAGroupHidesItsQueueButStopsNoWorker(t *testing.T)
 	f.policy("POST", "deny kafka.describe kafka-group:default/own", appUser)
 	c := testhttp.Client{T: t, Addr: "app:" + userSecret + "@" + f.Addrs().HTTP}
 	c.Expect(200, "", "POST /topics/jobs/queues/own/claim", "")
-	c.Expect(403, "denies Describe", "GET /topics/jobs/queues/own", "")
+	for _, path := range []string{"", "/jobs", "/jobs/0/0"} {
+		c.Expect(403, "denies Describe", "GET /topics/jobs/queues/own"+path, "")
+	}
 	c.Expect(200, "ready", "GET /topics/jobs/queues/other", "")
 }
 
@@ -137,6 +139,8 @@ func TestLeaderChecksTheHTTPClientsOfABrokerOnlyNode(t *testing.T) {
 			shop.Expect(200, "cancelled", "POST /topics/shop/queues/q/cancel", written)
 		}
 		shop.Expect(200, `"next":null`, "GET /topics/shop/queues/q/dead-letters", "")
+		shop.Expect(200, `"next":null`, "GET /topics/shop/queues/q/jobs", "")
+		shop.Expect(200, `{"state":"finished","partition":1,"offset":0}`, "GET /topics/shop/queues/q/jobs/1/0", "")
 		grant("stream.subscribe", "stream:default/default/shop")
 		for p, partition := range []string{"0", "1"} {
 			shop.Expect(200, `"value":"v"`, "GET /topics/shop/partitions/"+partition+"/records", "")

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"sync/atomic"
 
@@ -16,33 +15,8 @@ import (
 const deadLettersPerPage = 20
 
 type deadLetter struct {
-	row
+	jobRow
 	Failure client.DeadLetter
-}
-
-// ID returns the job's name in felixctl.
-func (d deadLetter) ID() string { return fmt.Sprintf("%d:%d", d.Shard, d.Offset) }
-
-// fill decodes rec into d. It uses a read slot to limit the memory for decoding.
-func (d *deadLetter) fill(r *request, rec *record) error {
-	r.schemas.resolve(r.ctx, rec)
-	release, err := r.acquireRead(r.ctx)
-	if err != nil {
-		return err
-	}
-	defer release()
-	d.row = r.rowLayout(previewBytes).newRow(rec)
-	return nil
-}
-
-func parseJob(text string) (client.Job, error) {
-	before, after, _ := strings.Cut(text, ":")
-	shard, shardErr := strconv.ParseUint(before, 10, 32)
-	offset, offsetErr := strconv.ParseUint(after, 10, 63)
-	if shardErr != nil || offsetErr != nil {
-		return client.Job{}, invalid("A position has the form PARTITION:OFFSET, for example 0:42.")
-	}
-	return client.Job{Shard: uint32(shard), Offset: int64(offset)}, nil
 }
 
 type deadLetterList struct {
@@ -74,7 +48,7 @@ func loadDeadLetters(r *request) (any, error) {
 			return nil, err
 		}
 		for _, l := range letters {
-			letter := deadLetter{row: row{Shard: int32(shard), Offset: l.Offset}, Failure: l}
+			letter := deadLetter{jobRow{row{Shard: int32(shard), Offset: l.Offset}}, l}
 			if len(list.Letters) == deadLettersPerPage {
 				list.NextCursor = letter.ID()
 				break

@@ -55,6 +55,7 @@ func queueScreens() []screen {
 			path: path + "/settings", section: "queues", template: "queue-settings", load: loadQueueSettings,
 			actions: map[string]action{"configure": {command: configureQueueCommand, run: configureQueue}},
 		},
+		{path: path + "/jobs", section: "queues", template: "jobs", load: loadJobs},
 		{path: path + "/download", section: "queues", serve: download(downloadJob)},
 		{
 			path: path + "/dead-letters", section: "queues", template: "dead-letters", load: loadDeadLetters,

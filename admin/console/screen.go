@@ -172,7 +172,7 @@ func execute(file, name string, data any) (string, error) {
 	if !ok {
 		parsed, err := template.New("").Funcs(templateFuncs).
 			ParseFS(assets, "templates/layout.html", "templates/payload.html", "templates/preview.html",
-				"templates/"+file+".html")
+				"templates/queue-parts.html", "templates/"+file+".html")
 		if err != nil {
 			return "", err
 		}

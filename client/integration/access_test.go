@@ -109,10 +109,14 @@ func TestDenialOfDescribeOnAGroupHidesItsQueueButStopsNoWorker(t *testing.T) {
 		for group, want := range map[string]error{"hidden": client.ErrForbidden, "other": nil} {
 			q := c.Queue(client.Stream{Name: "orders"}, group)
 			must(t, errorOf(q.Poll(ctx, 0, client.PollOptions{})))
-			for _, err := range []error{errorOf(q.Describe(ctx, 0)), errorOf(q.DeadLetters(ctx, 0))} {
+			_, _, jobsErr := q.Jobs(ctx, 0, client.JobsOptions{})
+			for _, err := range []error{errorOf(q.Describe(ctx, 0)), errorOf(q.DeadLetters(ctx, 0)), jobsErr} {
 				if !errors.Is(err, want) {
 					t.Errorf("%s: got %v, want %v", group, err, want)
 				}
+			}
+			if _, err := q.Job(ctx, 0, 0); errors.Is(err, client.ErrForbidden) != (want != nil) {
+				t.Errorf("%s: one job: got %v, want %v", group, err, want)
 			}
 		}
 	})

@@ -2,9 +2,14 @@ package integration
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/client"
 )
@@ -37,4 +42,39 @@ func BenchmarkQueueWork(b *testing.B) {
 			b.StopTimer()
 		})
 	}
+}
+
+// BenchmarkNack compares nacks with and without an error text, in alternating rounds of claiming and releasing jobs.
+func BenchmarkNack(b *testing.B) {
+	const round = 2000
+	s := startServer(b)
+	c, stream, ctx := s.connect(), s.CreateStream("jobs", 1), b.Context()
+	p, err := c.NewPublisher(stream, client.PublisherOptions{})
+	must(b, err)
+	for range round {
+		must(b, p.PublishAsync(ctx, client.Record{Value: make([]byte, 256)}, func(client.Ack, error) {}))
+	}
+	must(b, p.Close(ctx))
+	q, causes := c.Queue(stream, "g"), [2]error{nil, errors.New(strings.Repeat("x", 200))}
+	var elapsed [2]time.Duration
+	for b.Loop() {
+		for i, cause := range causes {
+			_, err := q.Seek(ctx, 0, client.Earliest())
+			must(b, err)
+			start := time.Now()
+			var nacks errgroup.Group
+			for claimed := 0; claimed < round; {
+				jobs, err := q.Poll(ctx, 0, client.PollOptions{MaxJobs: 100})
+				must(b, err)
+				claimed += len(jobs)
+				for _, j := range jobs {
+					nacks.Go(func() error { return errorOf(q.Fail(ctx, j, time.Hour, cause)) })
+				}
+			}
+			must(b, nacks.Wait())
+			elapsed[i] += time.Since(start)
+		}
+	}
+	b.ReportMetric(float64(b.N*round)/elapsed[0].Seconds(), "plain/s")
+	b.ReportMetric(elapsed[0].Seconds()/elapsed[1].Seconds(), "with-text/plain")
 }

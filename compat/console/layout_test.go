@@ -45,7 +45,9 @@ func fillWithLongData(t *testing.T, c cluster) (secret string) {
 	c.run(t, strings.NewReplacer("TOPIC", longTopic, "GROUP", longGroup, "CACHE", longCache, "ROLE", longRole, "KEY", uuidKey,
 		"VALUE", value, "DIR", t.TempDir(), "SOURCE", shared.Addrs("kafka")[0]).Replace(`
 		felixctl queue poll TOPIC GROUP.jobs --count 12 --visibility 10m >/dev/null
-		for job in 0:0 1:0 2:0; do felixctl queue reject TOPIC GROUP.jobs $job; done
+		for job in 0:0 1:0; do felixctl queue reject TOPIC GROUP.jobs $job --error "$(seq -s _ 400)"; done
+		felixctl queue reject TOPIC GROUP.jobs 2:0
+		felixctl queue nack TOPIC GROUP.jobs 0:1 --delay 1h --attempt 1 --error "$(seq -f "  at line %g" 12)"
 		felixctl queue set TOPIC GROUP.jobs --order key
 		felixctl cache create CACHE; felixctl cache put CACHE session:KEY:KEY:KEY 'VALUE'
 		felixctl counter add CACHE session:KEY:KEY:KEY 9007199254740991
@@ -119,6 +121,7 @@ func TestEveryPageFitsTheWindowWithLongNamesAndLargeValues(t *testing.T) {
 		{"queue", queue, "In flight", nil},
 		{"queue-seek", queue + "/seek?to=earliest", "delivered again", nil},
 		{"queue-settings", queue + "/settings", "Backoff", nil},
+		{"jobs", queue + "/jobs", "Last error", nil},
 		{"dead-letters", queue + "/dead-letters", "customer-12345678", nil},
 		{"dead-letter-discard", queue + "/dead-letters", "to confirm", []string{"Discard"}},
 		{"transactions", "/transactions", "Blocked partitions", nil},

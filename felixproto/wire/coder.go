@@ -463,7 +463,10 @@ func limitedNumbers[T unsigned](c *coder, name string, p *[]T, limit int) {
 }
 
 // strings encodes or decodes a required array of strings.
-func (c *coder) strings(name string, p *[]string) {
+func (c *coder) strings(name string, p *[]string) { c.limitedStrings(name, p, math.MaxInt) }
+
+// limitedStrings is like strings, but decoding fails if there are more than limit elements.
+func (c *coder) limitedStrings(name string, p *[]string, limit int) {
 	if c.encoding {
 		c.key(name)
 		c.dst = append(c.dst, '[')
@@ -477,7 +480,7 @@ func (c *coder) strings(name string, p *[]string) {
 		return
 	}
 	c.decodeArray(name, func(v []byte) bool {
-		if v[0] != '"' {
+		if v[0] != '"' || len(*p) == limit {
 			return false
 		}
 		*p = append(*p, string(unquoteBytes(v)))

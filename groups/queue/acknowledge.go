@@ -83,6 +83,7 @@ type jobAck struct {
 	attempt  uint32        // from a native request, or 0
 	nonce    uint32        // see Delivery
 	session  uint64        // the Consumer.ShareSession, or 0
+	failure  string        // see Update.Error
 }
 
 // isStale reports whether a identifies a delivery on which it may no longer act.
@@ -161,9 +162,11 @@ func (q Queue) acknowledgeJob(j *job, a jobAck) {
 		// A ready job's failure has been handled. A repeated nack must not delay it again.
 		if j.state != ready {
 			j.nacked = true
+			g.noteFailure(a, j.attempts, j.worker)
 			g.fail(j, a.duration)
 		}
 	case AckReject:
+		g.noteFailure(a, j.attempts, j.worker)
 		g.deadLetter(j, Rejected)
 	case AckRenew:
 		timeout := cmp.Or(a.duration, g.settings(q.Defaults).Visibility)
@@ -181,6 +184,7 @@ func (q Queue) acknowledgeWaiting(g *group, w waitingJob, a jobAck) {
 		g.removeWaiting(a.offset)
 		q.s.metrics.acked.Inc()
 	case AckReject:
+		g.noteFailure(a, w.attempts, "")
 		g.addDeadLetter(a.offset, w.attempts, Rejected)
 		g.removeWaiting(a.offset)
 	}

@@ -73,7 +73,7 @@ func TestAckOfAnEarlierDeliveryIsRejected(t *testing.T) {
 
 func TestEachUpdateOfABatchHasItsOwnResult(t *testing.T) {
 	at := func(offset ids.Offset, attempt uint32, d time.Duration) Update {
-		return Update{Delivery{Offset: offset, Attempt: attempt}, d}
+		return Update{Delivery: Delivery{Offset: offset, Attempt: attempt}, Duration: d}
 	}
 	run(t, Options{}, 6, func(ctx context.Context, h *harness) {
 		h.wantPoll(upTo(5), "0/1 1/1 2/1 3/1 4/1")

@@ -172,6 +172,7 @@ func (g *group) cancel(offset ids.Offset) (Outcome, error) {
 	case g.keys.isPending(offset):
 		g.keys.take(offset, false)
 		g.saveJob(offset)
+		g.releaseFailure(offset)
 		g.changed.Broadcast() // there may be memory for a scan
 	case offset < max(g.next, g.m.trimmed):
 		// The cursor has passed the record and left no job, or the record is deleted.

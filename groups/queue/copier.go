@@ -182,13 +182,14 @@ func (p *copyPass) step(ctx context.Context) bool {
 }
 
 // pending returns the next dead letters to copy, once they are committed.
-func (p *copyPass) pending() (target metadata.DeadLetterTarget, letters []DeadLetter, _ error) {
+func (p *copyPass) pending() (target metadata.DeadLetterTarget, letters []FailedJob, _ error) {
 	var committed <-chan error
 	err := p.g.update(func() {
 		target = p.g.updateTarget()
 		p.g.dead.uncopied.Ascend(p.next, func(offset ids.Offset) bool {
 			l, _ := p.g.dead.Get(offset)
-			letters = append(letters, l)
+			f, _ := p.g.failures.Get(offset)
+			letters = append(letters, FailedJob{l, f})
 			return len(letters) < maxCopyRecords
 		})
 		committed = p.g.m.commitResult()
@@ -203,15 +204,15 @@ func (p *copyPass) pending() (target metadata.DeadLetterTarget, letters []DeadLe
 	return target, letters, nil
 }
 
-func (g *group) markCopied(target metadata.DeadLetterTarget, letters []DeadLetter) {
+func (g *group) markCopied(target metadata.DeadLetterTarget, letters []FailedJob) {
 	if encodeTarget(target) != g.dead.target {
 		return // changed during the copy
 	}
 	for _, l := range letters {
 		// It may have been discarded, or have failed again after a redrive, which needs a copy of its own.
-		if current, ok := g.dead.Get(l.Offset); ok && current == l {
-			l.Copied = true
-			g.putDeadLetter(l)
+		if current, ok := g.dead.Get(l.Offset); ok && current == l.DeadLetter {
+			current.Copied = true
+			g.putDeadLetter(current)
 		}
 	}
 }
@@ -220,12 +221,12 @@ func (g *group) markCopied(target metadata.DeadLetterTarget, letters []DeadLette
 type copyBatch struct {
 	g       *group
 	target  metadata.DeadLetterTarget
-	letters []DeadLetter // shortened when the batch is full
-	count   int          // of the letters in the batch
+	letters []FailedJob // shortened when the batch is full
+	count   int         // of the letters in the batch
 	builder *recordbatch.Builder
 }
 
-func newCopyBatch(g *group, target metadata.DeadLetterTarget, letters []DeadLetter) *copyBatch {
+func newCopyBatch(g *group, target metadata.DeadLetterTarget, letters []FailedJob) *copyBatch {
 	builder := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{})
 	return &copyBatch{g: g, target: target, letters: letters, builder: builder}
 }
@@ -317,8 +318,9 @@ func (b *copyBatch) addMissing(end ids.Offset) {
 
 // add adds r as the copy of the next letter, or ends the batch if it is full.
 func (b *copyBatch) add(r *recordbatch.Record) {
-	const overheadBytes = 2 << 10 // more than the error headers and the batch header
-	size := b.builder.Size() + r.Size() + overheadBytes
+	const overheadBytes = 2 << 10 // more than the batch header and the error headers without the failure
+	m, l := b.g.m, b.letters[b.count]
+	size := b.builder.Size() + r.Size() + overheadBytes + len(l.Failure.Text)
 	// The size is an overestimate and ignores compression, so the first record is always tried.
 	if b.count > 0 && size > min(maxCopyBytes, int(b.target.Topic.Config.MaxMessageBytes)) {
 		b.letters = b.letters[:b.count]
@@ -335,7 +337,6 @@ func (b *copyBatch) add(r *recordbatch.Record) {
 			headers = append(headers, h)
 		}
 	}
-	m, l := b.g.m, b.letters[b.count]
 	for _, h := range [][2]string{
 		{"topic", m.topic.FullName()},
 		{"partition", strconv.Itoa(int(m.shard.Partition))},
@@ -345,6 +346,9 @@ func (b *copyBatch) add(r *recordbatch.Record) {
 		{"message", reasons[l.Reason].message},
 	} {
 		headers = append(headers, recordbatch.RecordHeader{Key: []byte(errorHeaders + h[0]), Value: []byte(h[1])})
+	}
+	if text := l.Failure.Text; text != "" {
+		headers = append(headers, recordbatch.RecordHeader{Key: []byte(errorHeaders + "detail"), Value: []byte(text)})
 	}
 	// With the original timestamp, retention could delete the copy together with the record.
 	b.builder.Append(m.s.opts.LatestNow().UnixMilli(), r.Key, r.Value, headers...)

@@ -33,6 +33,7 @@ type withholding struct {
 	maxRecords      int  // 0 selects maxWithheldRecords
 	records         []withheldRecord
 	bytes           int
+	listing         *listing // replaces the fields above, except maxDecodedBytes, if the span is not for a poll
 }
 
 // Withhold reports whether r must not be delivered now. A Reader calls it for each record of the span in order. It
@@ -40,6 +41,9 @@ type withholding struct {
 func (s *Span) Withhold(r *recordbatch.Record) bool {
 	if s == nil {
 		return false
+	}
+	if l := s.withheld.listing; l != nil {
+		return l.withhold(r)
 	}
 	w, withheld := &s.withheld, withheldRecord{offset: ids.Offset(r.Offset)}
 	// A job was checked when the cursor passed it. Checking it again would make a redriven invalid one fail again.
@@ -63,6 +67,9 @@ func (s *Span) Withhold(r *recordbatch.Record) bool {
 // Full reports whether so many records were withheld that the Reader must stop.
 func (s *Span) Full() bool {
 	w := &s.withheld
+	if w.listing != nil {
+		return w.listing.examinedBytes >= maxWithheldBytes
+	}
 	return len(w.records) >= cmp.Or(w.maxRecords, maxWithheldRecords) || w.bytes >= maxWithheldBytes
 }
 
@@ -83,7 +90,7 @@ func (s *Span) AddBatch(h *recordbatch.Header, batch []byte, limit int) (added i
 	// An offset without a record must not be claimed, because some clients never acknowledge it.
 	hasGaps := int64(h.RecordCount) < h.NextOffset()-h.BaseOffset
 	// A scan needs the keys. Delivery times matter only in a fresh span; see Withhold.
-	decode := hasGaps || s.withheld.scan || s.fresh && mayBeDelayed()
+	decode := hasGaps || s.withheld.scan || s.withheld.listing != nil || s.fresh && mayBeDelayed()
 	// The consumer decides what happens to the rest of a batch that cannot be decoded, unless its keys are needed.
 	if !decode || s.addDecoded(batch, end, before+limit) != nil {
 		// A scan gets here only if decoding has failed. Without its key, a job cannot be delivered in order.
@@ -167,6 +174,7 @@ func (g *group) removeWaiting(offset ids.Offset) {
 	g.chargeJobs()
 	g.putWaiting(offset, nil)
 	g.releaseKey(offset)
+	g.releaseFailure(offset)
 }
 
 // dropWaiting finishes the waiting jobs in [from, end) and returns their number. Those that were redriven and are below

@@ -40,6 +40,7 @@ type job struct {
 	deliverySize uint32           // number of jobs
 	suspects     *suspectDelivery // while the job is claimed as a suspect
 	previous     uint64           // the connection of the delivery before it
+	worker       string           // its PollRequest.WorkerName
 }
 
 // group is one queue group on one shard.
@@ -65,20 +66,22 @@ type group struct {
 	hasKafkaReader bool
 	// cancelled holds the leader epoch of each cancelled record at or above the cursor.
 	cancelled sorted.Map[ids.Offset, ids.LeaderEpoch]
+	failures  sorted.Map[ids.Offset, Failure]
 
 	own        metadata.QueueSettings // cached from the metadata with version ownVersion
 	byKey      bool                   // likewise
 	ownVersion uint64
 	capped     bool // a poll may be waiting for the in-flight limit, or for memory to scan
 
-	ready        []ids.Offset // ascending
-	skipped      int64        // number of offsets directly below next that had no record
-	chargedBytes int64        // see chargeJobs
-	peakEntries  int          // the most jobs since the last shrink
-	members      map[memberID]*member
-	idleMembers  deadline.Queue[member]
-	readSlot     chan struct{} // semaphore that stops concurrent polls from reading the same records
-	changed      await.Signal  // makes the waiting polls check for records again
+	ready         []ids.Offset // ascending
+	skipped       int64        // number of offsets directly below next that had no record
+	chargedBytes  int64        // see chargeJobs
+	failureMemory int64        // the group's part of Service.failureMemory
+	peakEntries   int          // the most jobs since the last shrink
+	members       map[memberID]*member
+	idleMembers   deadline.Queue[member]
+	readSlot      chan struct{} // semaphore that stops concurrent polls from reading the same records
+	changed       await.Signal  // makes the waiting polls check for records again
 
 	partitions knownPartitions
 
@@ -121,6 +124,8 @@ func (g *group) update(change func()) error {
 		return nil
 	})
 }
+
+func (g *group) owner() budget.Owner { return budget.Owner{Tenant: g.m.topic.Tenant, User: g.user} }
 
 func (g *group) inFlight() int { return len(g.jobs) - len(g.ready) }
 
@@ -224,6 +229,7 @@ func (g *group) finish(j *job) {
 	g.removeJob(j)
 	g.saveJob(j.offset)
 	g.releaseKey(j.offset)
+	g.releaseFailure(j.offset)
 }
 
 // maxAttempts returns the limit of j's latest delivery.

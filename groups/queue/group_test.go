@@ -185,7 +185,7 @@ func TestDeletedGroupLeavesNoStateRecords(t *testing.T) {
 		defer h.startService()()
 		h.User, h.ReadsKafkaGroup = "ann", true
 		h.wantPoll(upTo(9), "0/1 1/1 2/1")
-		h.ok(h.DeadLetter(ctx, 1, 1, 0), h.Term().AdvanceStart(1))
+		h.ok(h.report(AckReject, 1, 1, "failed"), h.Term().AdvanceStart(1))
 		h.publish(2)
 		h.wantCancel(Cancelled, 6)
 		h.announceHandover()

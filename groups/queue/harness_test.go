@@ -95,7 +95,7 @@ func run(t *testing.T, opts Options, records int, test func(context.Context, *ha
 			return h.snapshot(q)
 		})
 		h.s.opts.Host.Close(t.Context())
-		h.equal(h.s.opts.Memory.Used(), "0")
+		h.equal(results(h.s.opts.Memory.Used(), h.s.failureMemory.bytes), "[0 map[]]")
 	})
 }
 
@@ -160,7 +160,8 @@ func (h *harness) snapshot(q Queue) string {
 					jobs[offset] += fmt.Sprint(" key", b.pending&bit, b.redriven&bit, b.hashes[b.index(bit)])
 				}
 			}
-			groups[name] = fmt.Sprint(g.next, jobs, g.dead.Values(), g.removed, g.cancelled.Keys(), g.hasKafkaReader)
+			groups[name] = fmt.Sprint(g.next, jobs, g.dead.Values(), g.removed, g.cancelled.Keys(), g.hasKafkaReader,
+				g.failures.Keys(), g.failures.Values())
 		}
 		for name, d := range m.deletions {
 			groups[name] += fmt.Sprint(" deleted", d)
@@ -359,12 +360,13 @@ func (h *harness) wantSplit(what string, change func()) {
 // Nack, Extend and DeadLetter update the delivery with the given attempt.
 
 func (q Queue) Nack(ctx context.Context, offset ids.Offset, attempt uint32, delay time.Duration) error {
-	_, err := q.UpdateOne(ctx, AckRelease, 0, Update{Delivery{Offset: offset, Attempt: attempt}, delay})
+	u := Update{Delivery: Delivery{Offset: offset, Attempt: attempt}, Duration: delay}
+	_, err := q.UpdateOne(ctx, AckRelease, 0, u)
 	return err
 }
 
 func (q Queue) Extend(ctx context.Context, offset ids.Offset, attempt uint32, d time.Duration) (time.Duration, error) {
-	return q.UpdateOne(ctx, AckRenew, 0, Update{Delivery{Offset: offset, Attempt: attempt}, d})
+	return q.UpdateOne(ctx, AckRenew, 0, Update{Delivery: Delivery{Offset: offset, Attempt: attempt}, Duration: d})
 }
 
 func (q Queue) DeadLetter(ctx context.Context, offset ids.Offset, attempt uint32, connection uint64) error {
@@ -377,6 +379,6 @@ func (q Queue) Respond(ctx context.Context, d Delivery, ackType int8, duration t
 	if ackType == AckRenew && duration == 0 {
 		duration = OwnTimeout
 	}
-	_, err := q.UpdateOne(ctx, ackType, 0, Update{d, duration})
+	_, err := q.UpdateOne(ctx, ackType, 0, Update{Delivery: d, Duration: duration})
 	return err
 }

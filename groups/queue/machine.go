@@ -42,7 +42,7 @@ type machine struct {
 
 	// Scratch space.
 	key   []byte
-	value [bitmapBytes + 1 + blockOffsets*nonceRunBytes]byte
+	value [max(bitmapBytes+1+blockOffsets*nonceRunBytes, failureHeaderBytes+maxWorkerBytes+maxFailureBytes)]byte
 }
 
 // bounds reports the last stable offset as the high watermark, because records of open transactions are not jobs yet.
@@ -61,6 +61,7 @@ func (m *machine) addGroup(name string) *group {
 		dead: newDeadLetters(), keys: newKeyIndex(), cancelled: sorted.NewMap[ids.Offset, ids.LeaderEpoch](),
 		m: m, name: name, epoch: ids.NoEpoch, memory: m.accountOf("").Child(budget.Unlimited),
 		jobs: map[ids.Offset]*job{}, waiting: newSchedule(), members: map[memberID]*member{}, claims: storedClaims{},
+		failures: sorted.NewMap[ids.Offset, Failure](),
 		readSlot: make(chan struct{}, 1), partitions: knownPartitions{count: len(m.topic.Partitions)},
 	}
 	g.memory.Charge(groupBytes)
@@ -127,7 +128,9 @@ func (m *machine) admitGroup(user string) error {
 func (g *group) setUser(user string) {
 	memory := g.m.accountOf(user).Child(budget.Unlimited)
 	g.memory.Move(memory, g.memory.Used())
+	g.m.s.failureMemory.add(g.owner(), -g.failureMemory)
 	g.user, g.memory = user, memory
+	g.m.s.failureMemory.add(g.owner(), g.failureMemory)
 }
 
 func (m *machine) removeGroup(g *group) {
@@ -138,6 +141,7 @@ func (m *machine) removeGroup(g *group) {
 		g.endDelivery(j)
 	}
 	g.memory.Release(g.memory.Used())
+	m.s.failureMemory.add(g.owner(), -g.failureMemory)
 	g.changed.Broadcast()
 }
 
@@ -179,6 +183,7 @@ func (m *machine) Start(tx *projection.Tx) error {
 			}
 			m.split()
 		}
+		g.loadFailures()
 		// The previous leader may have stopped before it had copied every dead letter to the dead-letter topic.
 		g.scheduleCopy()
 	}

@@ -159,7 +159,9 @@ func TestCrashKeepsOnlyTheClaimsWithANonceAndForTheirOwnTime(t *testing.T) {
 func TestRenewalWithoutATimeUsesThatOfTheClaim(t *testing.T) {
 	run(t, Options{}, 1, func(ctx context.Context, h *harness) {
 		d := h.deliver(time.Minute)
-		renew := func(timeout time.Duration) []any { return results(h.UpdateOne(ctx, AckRenew, 0, Update{d, timeout})) }
+		renew := func(timeout time.Duration) []any {
+			return results(h.UpdateOne(ctx, AckRenew, 0, Update{Delivery: d, Duration: timeout}))
+		}
 		h.equal(renew(OwnTimeout), "[1m0s <nil>]")
 		h.equal(renew(time.Hour), "[1h0m0s <nil>]")
 		h.restart()

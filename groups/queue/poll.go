@@ -56,11 +56,12 @@ type PollRequest struct {
 	// Worker identifies the consumer's process in the same way on every node, or is empty. Processes that share it only
 	// take turns with suspects.
 	Worker       string
-	Reclaim      bool // redeliver the claims of Consumer's older connections first
-	WantNonce    bool // the client can return Record.Nonce, and finish its jobs on another leader
-	MustExist    bool // fail with ErrNoGroup instead of creating the group
-	WholeBatches bool // round the number of new records up to a batch; see Span.Extra
-	WaitOnly     bool // claim nothing, and return as soon as another poll may find a record
+	WorkerName   string // shown with the claimed jobs and their failures
+	Reclaim      bool   // redeliver the claims of Consumer's older connections first
+	WantNonce    bool   // the client can return Record.Nonce, and finish its jobs on another leader
+	MustExist    bool   // fail with ErrNoGroup instead of creating the group
+	WholeBatches bool   // round the number of new records up to a batch; see Span.Extra
+	WaitOnly     bool   // claim nothing, and return as soon as another poll may find a record
 }
 
 var errSuperseded = errors.New("queue: the consumer has a newer connection")
@@ -255,6 +256,7 @@ func (p *Poller) tryClaim(ctx context.Context, maxRecords int) (records []Record
 // delivery describes the claims of one response.
 type delivery struct {
 	consumer    Consumer
+	worker      string
 	visibility  time.Duration
 	maxAttempts uint16
 	nonce       uint32
@@ -265,7 +267,7 @@ type delivery struct {
 func (p *Poller) claimSpans(suspects *suspectDelivery) []Record {
 	g, s := p.g, p.q.s
 	d := delivery{
-		consumer: p.req.Consumer, maxAttempts: uint16(p.q.Defaults.MaxAttempts), suspects: suspects,
+		consumer: p.req.Consumer, worker: p.req.WorkerName, maxAttempts: uint16(p.q.Defaults.MaxAttempts), suspects: suspects,
 		visibility: min(cmp.Or(p.req.Visibility, p.plan.settings.Visibility), s.opts.MaxVisibility),
 	}
 	if p.req.WantNonce {
@@ -423,7 +425,7 @@ func (g *group) claimAgain(dst []Record, span Span, d *delivery) []Record {
 func (g *group) claim(j *job, d *delivery) (attempt, nonce uint32) {
 	g.setState(j, claimed)
 	g.setTimer(j, d.visibility)
-	j.previous, j.holder = j.holder.Connection, d.consumer
+	j.previous, j.holder, j.worker = j.holder.Connection, d.consumer, d.worker
 	j.maxAttempts, j.deliverySize, j.suspects = d.maxAttempts, d.size, d.suspects
 	if d.suspects != nil {
 		// The delivery lasts until its last claim has ended, which is after the poll has released its own reference.

@@ -30,6 +30,7 @@ const (
 	deletionRecord
 	kafkaReaderRecord
 	orderRecord
+	failureRecord
 	firstUnknownRecord = iota + 1
 )
 
@@ -142,8 +143,8 @@ func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 	if t == waitingRecord && len(r.Value) == nonceWaitingBytes {
 		size = nonceWaitingBytes
 	}
-	// The blocks check their own lengths, and a user's name has no fixed length.
-	anySize := t == userRecord || t == jobRecord || t == claimsRecord || t == keyHashesRecord
+	// The blocks and failures check their own lengths, and a user's name has no fixed length.
+	anySize := t == userRecord || t == jobRecord || t == claimsRecord || t == keyHashesRecord || t == failureRecord
 	valid := anySize || fixed && (r.Value == nil || len(r.Value) == size)
 	if !valid || offset < 0 {
 		return fmt.Errorf("invalid queue record: type %d, offset %d, value of %d bytes", t, offset, len(r.Value))
@@ -202,6 +203,8 @@ func (g *group) apply(t recordType, offset ids.Offset, v []byte) error {
 		g.hasKafkaReader = true
 	case orderRecord:
 		return g.applyOrder(v)
+	case failureRecord:
+		return g.applyFailure(offset, v)
 	case deletionRecord: // it belongs to no group
 	case cancellationRecord:
 		g.cancelled.Set(offset, ids.LeaderEpoch(binary.BigEndian.Uint32(v)))
@@ -239,6 +242,8 @@ func (g *group) applyTombstone(t recordType, offset ids.Offset) error {
 		g.hasKafkaReader = false
 	case orderRecord:
 		g.order = orderStatus{}
+	case failureRecord:
+		g.setFailure(offset, Failure{})
 	case deletionRecord: // it belongs to no group
 	case cancellationRecord:
 		g.cancelled.Delete(offset)

@@ -17,7 +17,7 @@ import (
 )
 
 func FuzzApply(f *testing.F) {
-	for t, size := range []int{0, 12, 5, 14, 1, 19, 24, 17, 4, 5, 24, 0, 1, 4, 17, 1, 9} {
+	for t, size := range []int{0, 12, 5, 14, 1, 19, 24, 17, 4, 5, 24, 0, 1, 4, 17, 1, 9, 14} {
 		f.Add([]byte{byte(t), 0, 0, 0, 0, 0, 0, 0, 0, 'g'}, make([]byte, size))
 	}
 	f.Add([]byte{2, 0, 0, 0, 0, 0, 0, 0, 64, 'g'}, []byte{0, 0, 0, 0, 0, 0, 0, 5, 2, 1, 0, 5, 0, 0, 0, 1})
@@ -64,6 +64,9 @@ func writeEveryRecord(h *harness, m *machine) *group {
 		m.putDeletion("deleted", deletion{unixMs: 32, pausedUntilMs: 33, hadNoMembers: true})
 		Queue{ReadsKafkaGroup: true}.noteKafkaReader(g)
 		g.setOrder(orderStatus{orderStarting, 34})
+		failure := Failure{Text: "text", Worker: "worker", Attempt: 36, UnixMs: 37}
+		g.setFailure(40, failure)
+		m.put(g.name, failureRecord, 40, failure.encode(nil))
 	}
 	w := waitingJob{dueMs: 23, storedJob: stored}
 	g.waiting.set(25, w)
@@ -95,7 +98,7 @@ func storedState(g *group) []any {
 	return []any{
 		g.user, g.next, g.epoch, g.partitions, g.removed, g.dead.Values(), g.dead.target, w, jobs,
 		g.keys.blocks.Values(), g.local, g.cancelled.Keys(), g.cancelled.Values(),
-		len(g.m.deletions), g.m.deletions["deleted"], g.hasKafkaReader, g.order,
+		len(g.m.deletions), g.m.deletions["deleted"], g.hasKafkaReader, g.order, g.failures.Keys(), g.failures.Values(),
 	}
 }
 
@@ -187,6 +190,9 @@ func TestMalformedRecordFailsTheLoad(t *testing.T) {
 		"long value":              {key(cursorRecord, 0, "g"), make([]byte, 13), false},
 		"negative cursor":         {key(cursorRecord, 0, "g"), []byte{0x80, 11: 0}, false},
 		"dead letter":             {key(deadLetterRecord, 0, "g"), make([]byte, 14), true},
+		"failure":                 {key(failureRecord, 0, "g"), []byte{12: 1, 'w', 'x'}, true},
+		"failure without a text":  {key(failureRecord, 0, "g"), []byte{12: 1, 'w'}, false},
+		"short failure":           {key(failureRecord, 0, "g"), make([]byte, 12), false},
 		"negative offset":         {key(deadLetterRecord, -1, "g"), make([]byte, 14), false},
 		"tombstone without group": {key(deadLetterRecord, 0, "g"), nil, true},
 		"claim":                   {key(claimsRecord, blockOffsets, "g"), claim, true},

@@ -47,6 +47,7 @@ func (m *machine) trimJobs() {
 				jobs++
 			}
 		}
+		g.dropFailuresBelow(start)
 		m.s.metrics.skipped.Add(float64(jobs))
 		// The cursor may stay below start until the next poll. The offsets below removed.end are left out, because an
 		// earlier call has counted them, or they were deleted before the group existed. If the cursor is beyond start,

@@ -112,6 +112,8 @@ type Service struct {
 	stopping    atomic.Bool // see PrepareStop
 	copies      chan *copyPass
 	warnings    warningCache
+
+	failureMemory failureMemory
 }
 
 // New returns a Service that is registered with Options.Host. It does no I/O and starts no goroutines.
@@ -133,6 +135,7 @@ func New(opts Options) *Service {
 	}
 	s := &Service{opts: opts, suspects: suspectTable{deliveries: map[suspectKey]*suspectDelivery{}}}
 	s.workerLocks.workers = map[workerKey]*workerLocks{}
+	s.failureMemory.bytes = map[budget.Owner]int64{}
 	s.copies = make(chan *copyPass, maxQueuedCopies)
 	s.shards = projection.Register(opts.Host, projection.Options[*machine]{
 		Selects: func(_ *metadata.Topic, kind ids.LogKind) bool { return kind == ids.QueueLog },

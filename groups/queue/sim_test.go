@@ -380,7 +380,8 @@ func (s *simulation) respond(ctx context.Context, ackType int8) {
 		if ackType == AckRenew {
 			delay = time.Second
 		}
-		_, err = s.UpdateOne(ctx, ackType, d.consumer.Connection, Update{Delivery{d.Offset, d.Attempts, d.Nonce}, delay})
+		u := Update{Delivery{d.Offset, d.Attempts, d.Nonce}, delay, "failed"}
+		_, err = s.UpdateOne(ctx, ackType, d.consumer.Connection, u)
 		if ackType == AckRenew && err == nil {
 			s.withOrder(func(m *orderModel) { m.extended(d, sent) })
 		}

@@ -32,6 +32,7 @@ func CloneMap[K cmp.Ordered, V any](m Map[K, V]) Map[K, V] {
 // Set is a [btree.Set].
 type Set[K cmp.Ordered] interface {
 	Len() int
+	Contains(key K) bool
 	Insert(key K)
 	Delete(key K)
 	Min() (key K, found bool)

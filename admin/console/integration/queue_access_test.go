@@ -146,6 +146,11 @@ func queueActions(t *testing.T, topicID [16]byte) []queueAction {
 		native("extend", consumeQueue, func(q q) error { return errorOf(q.Extend(ctx, job, time.Second)) }),
 		native("dead-letter", consumeQueue, func(q q) error { return q.DeadLetter(ctx, job) }),
 		native("dead letters", consumeQueue, func(q q) error { return errorOf(q.DeadLetters(ctx, 0)) }),
+		native("job", consumeQueue, func(q q) error { return errorOf(q.Job(ctx, 0, 0)) }),
+		native("jobs", consumeQueue, func(q q) error {
+			_, _, err := q.Jobs(ctx, 0, client.JobsOptions{})
+			return err
+		}),
 		native("describe", consumeQueue, func(q q) error { return errorOf(q.Describe(ctx, 0)) }),
 		native("redrive", manageQueue, func(q q) error { return q.Redrive(ctx, 0, 0) }),
 		native("redrive all", manageQueue, func(q q) error { return errorOf(q.RedriveAll(ctx, 0)) }),
@@ -162,6 +167,7 @@ func queueActions(t *testing.T, topicID [16]byte) []queueAction {
 
 		console(consumeQueue, ""),
 		console(consumeQueue, "/dead-letters"),
+		console(consumeQueue, "/jobs"),
 		console(consumeQueue, "/seek"),
 		console(manageQueue, "/seek", "apply", "confirm", group, "previewed", `{"offsets":{"0":0},"unfinished_jobs":-1,"repeated_jobs":-1}`),
 		console(manageQueue, "/dead-letters", "redrive", "job", "0:0"),

@@ -1,10 +1,12 @@
 package integration
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -166,4 +168,42 @@ func TestSeekToLatestStopsAtAnOpenTransaction(t *testing.T) {
 	const path = "/queues/default/jobs/g/seek?to=latest"
 	b.get(path).want(http.StatusOK, `"offsets":{"0":1,"1":1}`)
 	b.confirm(path, "apply", "confirm", "g").want(http.StatusOK)
+}
+
+func TestJobsShowTheirStateAndErrorAsText(t *testing.T) {
+	node, ctx := servertest.Start(t), t.Context()
+	b, c, stream := signInByLink(t, node), connect(t, node), node.CreateStream("jobs", 2)
+	q, unfinished := c.Queue(stream, "g"), []string{"0:2"}
+	for shard := range uint32(2) {
+		must[client.Ack](t)(c.PublishIfTo(ctx, stream, shard, 0, nil, slices.Repeat([][]byte{[]byte("job")}, 15)...))
+	}
+	for i := 3; i < 30; i++ {
+		unfinished = append(unfinished, fmt.Sprintf("%d:%d", i/15, i%15))
+	}
+	held := must[[]client.Job](t)(q.Poll(ctx, 0, client.PollOptions{MaxJobs: 4, Consumer: "<i>w1", Visibility: time.Hour}))
+	must[time.Duration](t)(q.Fail(ctx, held[2], time.Hour, errors.New("<script>timeout")))
+	if err := errors.Join(q.Ack(ctx, held[0]), q.Reject(ctx, held[1], errors.New("<b>declined"))); err != nil {
+		t.Fatal(err)
+	}
+	const path = "/queues/default/jobs/g/"
+	if got, pages := b.collect(path+"jobs", `>(\d+:\d+)</a>`); !slices.Equal(got, unfinished) || pages != 2 {
+		t.Errorf("got %d pages with %v, want %v", pages, got, unfinished)
+	}
+	for page, want := range map[string][]string{
+		"jobs?state=waiting":            {">0:2<", "until ", "<script>timeout", "attempt 1 by <bdi><i>w1", "--state waiting"},
+		"jobs?state=claimed":            {">0:3<", "by <bdi><i>w1"},
+		"jobs?state=blocked":            {"No such jobs"},
+		"jobs?state=claimed&cursor=1:0": {">0:3<"},
+		"jobs?job=0:0":                  {"finished", "queue jobs jobs g 0:0"},
+		"jobs?job=0:1":                  {"dead", "rejected", "<b>declined"},
+		"jobs?job=0:15":                 {"No job has this offset yet"},
+		"jobs?job=2:0":                  {"no partition 2"},
+		"jobs?job=7":                    {"PARTITION:OFFSET, for example"},
+		"dead-letters":                  {"<b>declined"},
+	} {
+		body := b.get(path+page).want(http.StatusOK, want...).body
+		if strings.Contains(body, "<script>t") || strings.Contains(body, "<i>w") || strings.Contains(body, "<b>d") {
+			t.Errorf("%s has a client's text as markup:\n%s", page, body)
+		}
+	}
 }

@@ -36,6 +36,7 @@ var allCommandsScript = []string{
 	"counter ls c#", "counter del c# k", "cache rm c# --yes",
 	"pub s# hello", "sub s# --from earliest --exit", "topology s#", "inspect shard s#", "inspect subs",
 	"queue poll s# q", "queue nack s# q 0:0", "queue reject s# q 0:0", "queue dead-letters s# q",
+	"queue jobs s# q --state dead", "queue jobs s# q 0:0",
 	"queue redrive s# q 0:0", "queue reject s# q 0:0", "queue discard s# q 0:0", "queue ack s# q 0:0",
 	"queue cancel s# q 0:0", "queue ls s#", "queue set s# q --backoff 1s",
 	"queue describe s# q", "queue seek s# q latest --yes", "queue delete s# q --yes",

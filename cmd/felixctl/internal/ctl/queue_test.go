@@ -424,3 +424,28 @@ func TestQueuePollPrintsItsJobsIfALaterPartitionIsDown(t *testing.T) {
 		}
 	})
 }
+
+func TestJobsShowTheirStateAndErrorAsText(t *testing.T) {
+	c, _ := startDevNode(t)
+	queue := func(command string, args ...string) []string {
+		return append([]string{"queue", command, "emails", "senders", c}, args...)
+	}
+	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "emails", c})
+	for _, value := range []string{"first", "second", "third"} {
+		expectRun(t, cli.ExitOK, "", []string{"pub", "emails", value, c})
+	}
+	expectRun(t, cli.ExitOK, "", queue("jobs", "--limit=2"), "has not been polled", "0:1  ready", "only the first 2 jobs")
+	expectRun(t, cli.ExitNotFound, "", queue("describe"))
+	expectRun(t, cli.ExitOK, "", queue("poll", "--count=3"))
+	expectRun(t, cli.ExitOK, "", queue("nack", "0:0", "--delay=1h", "--attempt=1", "--error=\x1b[2Jtimeout\nat line 3"))
+	expectRun(t, cli.ExitOK, "", queue("reject", "0:1", "--error=no such\u202euser"))
+	expectRun(t, cli.ExitOK, "", queue("ack", "0:2"))
+	expectRun(t, cli.ExitOK, "", queue("jobs", "--state=waiting"), "0:0  waiting  1", "first",
+		`attempt 1 on 127.0.0.1: \x1b[2Jtimeout\nat line 3`)
+	expectRun(t, cli.ExitOK, "", queue("dead-letters"), `attempt 1: no such\u202euser`)
+	expectRun(t, cli.ExitOK, "", queue("jobs", "0:1", "0:2"), "0:1  dead", "second", "0:2  finished")
+	expectRun(t, cli.ExitOK, "", queue("jobs", "0:0", "-o", "json"), `"last_failure"`, `"due_ms"`, `"first"`)
+	expectRun(t, cli.ExitRejected, "", queue("jobs", "0:3"), "no job has this offset yet")
+	expectRun(t, cli.ExitRejected, "", queue("jobs", "--state=failed"), "must be ready, waiting")
+	expectRun(t, cli.ExitUsage, "", queue("jobs", "0:0", "--state=ready"))
+}

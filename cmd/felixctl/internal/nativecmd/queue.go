@@ -60,7 +60,8 @@ func (q *queueTarget) notFound() error {
 func (a *app) queueCommand() *cobra.Command {
 	commands := append(a.queueJobCommands(), a.queuePollCommand(), a.queueDescribeCommand(),
 		a.queueDeadLettersCommand(), a.queueSeekCommand(), a.queueDeleteCommand(), a.queueListCommand(),
-		a.queueSetCommand(), a.queueRedriveCommand(), a.queueDiscardCommand(), a.queueCancelCommand())
+		a.queueSetCommand(), a.queueRedriveCommand(), a.queueDiscardCommand(), a.queueCancelCommand(),
+		a.queueJobsCommand())
 	return cli.ParentCommand("queue", "Consume a topic as a work queue and manage dead letters", nil, commands...)
 }
 

@@ -22,19 +22,21 @@ type DeadLetterRow struct {
 	Attempts int    `json:"attempts"`
 	UnixMs   int64  `json:"unix_ms,omitempty"`
 	Copied   bool   `json:"copied"`
+
+	LastFailure *FailureRow `json:"last_failure,omitempty"`
 }
 
 func (a *app) queueDeadLettersCommand() *cobra.Command {
 	return a.withQueue(&cobra.Command{
 		Use: "dead-letters TOPIC GROUP", Short: "List a queue group's dead letters with their reasons",
-		Long: `List a queue group's dead letters as PARTITION:OFFSET, with the reason, the number of attempts and the time of
-the failure. COPIED shows whether a dead-letter topic has the record.`,
+		Long: `List a queue group's dead letters as PARTITION:OFFSET, with the reason, the number of attempts, the time of
+the failure and the last error that was reported. COPIED shows whether a dead-letter topic has the record.`,
 		Args: cli.ExactArgs(2), Example: "  felixctl queue dead-letters emails senders",
 	}, func(ctx context.Context, q *queueTarget, _ []string) error {
 		if exists, err := q.exists(ctx); !exists {
 			return cmp.Or(err, q.notFound())
 		}
-		list := a.NewListWriter("JOB", "REASON", "ATTEMPTS", "TIME", "COPIED")
+		list := a.NewListWriter("JOB", "REASON", "ATTEMPTS", "TIME", "COPIED", "LAST ERROR")
 		for _, shard := range q.shards {
 			letters, err := q.DeadLetters(ctx, shard)
 			if err != nil {
@@ -52,12 +54,13 @@ the failure. COPIED shows whether a dead-letter topic has the record.`,
 
 func listDeadLetter(list *cli.ListWriter, l client.DeadLetter) error {
 	row := DeadLetterRow{Shard: l.Shard, Offset: l.Offset, Reason: l.Reason, Attempts: l.Attempts, Copied: l.Copied}
+	row.LastFailure = failureRow(l.LastFailure)
 	when := "-"
 	if !l.Time.IsZero() {
 		row.UnixMs, when = l.Time.UnixMilli(), l.Time.UTC().Format(time.RFC3339)
 	}
 	return list.Add(row, JobRow{Shard: l.Shard, Offset: l.Offset}.id(), cli.OrDash(cli.EscapeUnprintable(l.Reason)),
-		strconv.Itoa(l.Attempts), when, cli.YesNo(l.Copied))
+		strconv.Itoa(l.Attempts), when, cli.YesNo(l.Copied), row.LastFailure.cell())
 }
 
 // deadLetterAction describes a command that changes dead letters.

@@ -3,6 +3,7 @@ package nativecmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -171,9 +172,10 @@ func (a *app) queueJobCommands() []*cobra.Command {
 		})
 	}
 	var delay time.Duration
+	var errorText string // the server stores nothing for an empty one
 	nack := command("nack", "Release jobs for another attempt", "released",
 		func(ctx context.Context, q *queueTarget, j client.Job) error {
-			granted, err := q.Postpone(ctx, j, delay)
+			granted, err := q.Fail(ctx, j, delay, errors.New(errorText))
 			if err == nil && granted < delay {
 				a.Warnf("job %d:%d is delayed by only %s, which is the server's group_max_visibility_ms",
 					j.Shard, j.Offset, units.FormatDuration(granted))
@@ -182,7 +184,12 @@ func (a *app) queueJobCommands() []*cobra.Command {
 		})
 	cli.DurationVar(nack.Flags(), &delay, "delay", 0, "time until the job can be delivered again")
 	reject := command("reject", "Turn jobs into dead letters", "rejected",
-		func(ctx context.Context, q *queueTarget, j client.Job) error { return q.DeadLetter(ctx, j) })
+		func(ctx context.Context, q *queueTarget, j client.Job) error {
+			return q.Reject(ctx, j, errors.New(errorText))
+		})
+	for _, cmd := range []*cobra.Command{nack, reject} {
+		cmd.Flags().StringVar(&errorText, "error", "", "why the jobs have failed, for felixctl queue jobs and dead-letters")
+	}
 	ack := command("ack", "Finish jobs", "acknowledged",
 		func(ctx context.Context, q *queueTarget, j client.Job) error { return q.Ack(ctx, j) })
 	commands := []*cobra.Command{nack, reject, ack}

@@ -108,6 +108,10 @@ func (w *queueWorkload) checkCopies(ctx context.Context, shard uint32, letters [
 
 func alwaysFails(offset int64) bool { return offset%10 == 0 }
 
+func jobError(offset int64, attempt int) error {
+	return fmt.Errorf("job %d failed in attempt %d", offset, attempt)
+}
+
 func isAbandoned(offset int64, attempt int) bool { return offset%10 == 1 && attempt == 1 }
 
 // work polls once. Of every ten jobs, one always fails and one is abandoned at its first attempt.
@@ -124,7 +128,8 @@ func (w *queueWorkload) work(ctx context.Context, q *client.Queue, shard uint32)
 		c.checkDue(j.Offset, j.Value)
 		switch {
 		case alwaysFails(j.Offset):
-			_ = q.Nack(ctx, j, time.Duration(j.Attempts%2)*time.Second) // if this fails, the claim expires
+			// If this fails, the claim expires.
+			_, _ = q.Fail(ctx, j, time.Duration(j.Attempts%2)*time.Second, jobError(j.Offset, j.Attempts))
 		case isAbandoned(j.Offset, j.Attempts), ctx.Err() != nil:
 		default:
 			err := q.Ack(ctx, j)
@@ -148,9 +153,9 @@ func (w *queueWorkload) check() (violations []string) {
 func (w *queueWorkload) finish(ctx context.Context) (string, error) {
 	w.publishers.stop()
 	defer w.workers.stop()
-	var jobs, dead int
+	var jobs, dead, explained int
 	err := await(ctx, "the queue to drain", func(ctx context.Context) error {
-		jobs, dead = 0, 0
+		jobs, dead, explained = 0, 0, 0
 		for shard := range uint32(queueShards) {
 			info, err := w.queue.Describe(ctx, shard)
 			if err != nil || info.InFlight+info.Ready+info.Waiting > 0 {
@@ -163,6 +168,12 @@ func (w *queueWorkload) finish(ctx context.Context) (string, error) {
 			var offsets []int64
 			for _, l := range deadLetters {
 				offsets = append(offsets, l.Offset)
+				// There is none if only share consumers had the job, or if it failed before an upgrade was finalized.
+				if f := l.LastFailure; f != nil && f.Error != jobError(l.Offset, f.Attempt).Error() {
+					return fmt.Errorf("shard %d: dead letter %d has the failure %+v", shard, l.Offset, f)
+				} else if f != nil {
+					explained++
+				}
 			}
 			n, err := w.checkers[shard].finished(offsets)
 			if err != nil {
@@ -179,5 +190,6 @@ func (w *queueWorkload) finish(ctx context.Context) (string, error) {
 	for shard := range int32(queueShards) {
 		shared += w.progress()[shareCounter(shard)]
 	}
-	return fmt.Sprintf("%d jobs with %d dead letters, %d acknowledged by share consumers", jobs, dead, shared), err
+	return fmt.Sprintf("%d jobs with %d dead letters (%d with an error), %d acknowledged by share consumers",
+		jobs, dead, explained, shared), err
 }

@@ -17077,6 +17077,8 @@ type HTTPRequest_Operation struct {
 	Call            *CacheRequest_Call      `protobuf:"bytes,16,opt,name=call" json:"call,omitempty"`
 	ReadsKafkaGroup *bool                   `protobuf:"varint,300,opt,name=reads_kafka_group,json=readsKafkaGroup" json:"reads_kafka_group,omitempty"`
 	History         *string                 `protobuf:"bytes,301,opt,name=history" json:"history,omitempty"`
+	Error           *string                 `protobuf:"bytes,302,opt,name=error" json:"error,omitempty"`
+	State           *string                 `protobuf:"bytes,303,opt,name=state" json:"state,omitempty"`
 	Ids             []*HTTPRequest_RecordID `protobuf:"bytes,310,rep,name=ids" json:"ids,omitempty"`
 	KeepTimestamps  *bool                   `protobuf:"varint,311,opt,name=keep_timestamps,json=keepTimestamps" json:"keep_timestamps,omitempty"`
 	unknownFields   protoimpl.UnknownFields
@@ -17235,6 +17237,20 @@ func (x *HTTPRequest_Operation) GetReadsKafkaGroup() bool {
 func (x *HTTPRequest_Operation) GetHistory() string {
 	if x != nil && x.History != nil {
 		return *x.History
+	}
+	return ""
+}
+
+func (x *HTTPRequest_Operation) GetError() string {
+	if x != nil && x.Error != nil {
+		return *x.Error
+	}
+	return ""
+}
+
+func (x *HTTPRequest_Operation) GetState() string {
+	if x != nil && x.State != nil {
+		return *x.State
 	}
 	return ""
 }
@@ -18508,7 +18524,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x04done\x18\x01 \x01(\bR\x04done\x12\"\n" +
 	"\x03err\x18\x02 \x01(\v2\x10.felix.rpc.ErrorR\x03err\x127\n" +
 	"\x06result\x18\x03 \x01(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x06result\x125\n" +
-	"\x05steps\x18\x04 \x03(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x05steps\"\x80\b\n" +
+	"\x05steps\x18\x04 \x03(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x05steps\"\xae\b\n" +
 	"\vHTTPRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1c\n" +
@@ -18523,7 +18539,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\bDelivery\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x14\n" +
-	"\x05nonce\x18\x03 \x01(\rR\x05nonce\x1a\x89\x05\n" +
+	"\x05nonce\x18\x03 \x01(\rR\x05nonce\x1a\xb7\x05\n" +
 	"\tOperation\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
@@ -18547,7 +18563,9 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"deliveries\x120\n" +
 	"\x04call\x18\x10 \x01(\v2\x1c.felix.rpc.CacheRequest.CallR\x04call\x12+\n" +
 	"\x11reads_kafka_group\x18\xac\x02 \x01(\bR\x0freadsKafkaGroup\x12\x19\n" +
-	"\ahistory\x18\xad\x02 \x01(\tR\ahistory\x122\n" +
+	"\ahistory\x18\xad\x02 \x01(\tR\ahistory\x12\x15\n" +
+	"\x05error\x18\xae\x02 \x01(\tR\x05error\x12\x15\n" +
+	"\x05state\x18\xaf\x02 \x01(\tR\x05state\x122\n" +
 	"\x03ids\x18\xb6\x02 \x03(\v2\x1f.felix.rpc.HTTPRequest.RecordIDR\x03ids\x12(\n" +
 	"\x0fkeep_timestamps\x18\xb7\x02 \x01(\bR\x0ekeepTimestamps\"\xde\x04\n" +
 	"\n" +

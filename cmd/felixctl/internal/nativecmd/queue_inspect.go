@@ -1,0 +1,163 @@
+package nativecmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+)
+
+// JobInfoRow is one entry in the output of "queue jobs". It has no content if the job is finished or its record is gone.
+type JobInfoRow struct {
+	Shard       uint32      `json:"partition"`
+	Offset      int64       `json:"offset"`
+	State       string      `json:"state"`
+	Attempts    int         `json:"attempts"`
+	DueMs       int64       `json:"due_ms,omitempty"`
+	Worker      string      `json:"worker,omitempty"`
+	Reason      string      `json:"reason,omitempty"`
+	LastFailure *FailureRow `json:"last_failure,omitempty"`
+	*recordio.Content
+}
+
+// FailureRow is the latest error that was reported for a job.
+type FailureRow struct {
+	Error   string `json:"error"`
+	Worker  string `json:"worker,omitempty"`
+	Attempt int    `json:"attempt"`
+	AtMs    int64  `json:"at_ms"`
+}
+
+func failureRow(f *client.JobFailure) *FailureRow {
+	if f == nil {
+		return nil
+	}
+	return &FailureRow{f.Error, f.Worker, f.Attempt, f.Time.UnixMilli()}
+}
+
+// cell describes f, which may be nil, for a table. Another client has written its text.
+func (f *FailureRow) cell() string {
+	if f == nil {
+		return "-"
+	}
+	origin := "attempt " + strconv.Itoa(f.Attempt)
+	if f.Worker != "" {
+		origin += " on " + f.Worker
+	}
+	return cli.EscapeUnprintable(origin + ": " + f.Error)
+}
+
+// jobLister prints jobs.
+type jobLister struct {
+	*cli.ListWriter
+	decoder recordio.Decoder
+}
+
+func (l *jobLister) add(j client.JobInfo) error {
+	row := JobInfoRow{
+		Shard: j.Shard, Offset: j.Offset, State: string(j.State), Attempts: j.Attempts, Worker: j.Worker, Reason: j.Reason,
+		LastFailure: failureRow(j.LastFailure),
+	}
+	var due, key, value string
+	if !j.Due.IsZero() {
+		row.DueMs, due = j.Due.UnixMilli(), j.Due.UTC().Format(time.RFC3339)
+	}
+	if r := j.Record; r != nil {
+		stored := newRecord(r.Key, r.Value, r.Headers)
+		stored.Partition, stored.Offset = int32(j.Shard), j.Offset
+		rec := l.decoder.Decode(stored)
+		row.Content, key, value = new(recordio.ContentOf(rec)), string(rec.Key), string(rec.Value)
+	}
+	// The columns have a limited width, so that the error stays in view.
+	short := func(text string) string {
+		if start := fmt.Sprintf("%.40s", text); len(start) < len(text) {
+			text = start + "..."
+		}
+		return cli.OrDash(cli.EscapeUnprintable(text))
+	}
+	return l.Add(row, JobRow{Shard: j.Shard, Offset: j.Offset}.id(), short(row.State), strconv.Itoa(j.Attempts),
+		short(due), short(j.Worker), short(key), short(value), row.LastFailure.cell())
+}
+
+func (a *app) queueJobsCommand() *cobra.Command {
+	var l jobLister
+	var state string
+	var limit int
+	cmd := &cobra.Command{
+		Use: "jobs TOPIC GROUP [PARTITION:OFFSET...]", Short: "Show jobs with their state and their last error",
+		Long: `List a queue group's unfinished jobs in the order of their offsets, or show the named jobs in any state. This claims
+nothing. A job is ready, waiting for its time or a retry, blocked by an earlier job of its key, claimed, dead or
+finished. The table shortens keys and values; -o json has them whole.`,
+		Args: cli.MinArgs(2), Example: "  felixctl queue jobs emails senders --state waiting\n" +
+			"  felixctl queue jobs emails senders 0:42",
+	}
+	cmd.Flags().StringVar(&state, "state", "", "list only the jobs that are ready, waiting, blocked, claimed or dead")
+	cmd.Flags().IntVar(&limit, "limit", 100, "maximum number of jobs to list; 0 lists all")
+	l.decoder.Register(cmd.Flags())
+	return a.withQueue(cmd, func(ctx context.Context, q *queueTarget, args []string) error {
+		named, err := parseJobs(args)
+		switch {
+		case err != nil:
+			return err
+		case limit < 0:
+			return cli.UsageErrorf("--limit must not be negative")
+		case len(named) > 0 && (state != "" || cmd.Flags().Changed("limit")):
+			return cli.UsageErrorf("pass either jobs as PARTITION:OFFSET, or --state and --limit")
+		}
+		if err := l.decoder.Open(a.App, cmd, !a.WantsJSON()); err != nil {
+			return err
+		}
+		defer l.decoder.Close()
+		if q.isNew(ctx) {
+			a.Warnf("%s has not been polled, so these are the jobs that it would start with: see felixctl queue ls", q.name)
+		}
+		l.ListWriter = a.NewListWriter("JOB", "STATE", "ATTEMPTS", "DUE", "WORKER", "KEY", "VALUE", "LAST ERROR")
+		if len(named) == 0 {
+			return a.listJobs(ctx, q, &l, client.JobState(state), cmp.Or(limit, math.MaxInt))
+		}
+		for _, j := range named {
+			info, err := q.Job(ctx, j.Shard, j.Offset)
+			if err != nil {
+				return q.conn.wrapQueueError(ctx, q.name+", job "+rowOf(j).id(), err)
+			}
+			if err := l.add(info); err != nil {
+				return err
+			}
+		}
+		return l.Finish()
+	})
+}
+
+func (a *app) listJobs(ctx context.Context, q *queueTarget, l *jobLister, state client.JobState, limit int) error {
+	const pageSize = 1000
+	left := limit
+	for _, shard := range q.shards {
+		for from := int64(0); from != client.NoOffset; {
+			// One job beyond the limit shows whether the list is complete.
+			jobs, next, err := q.Jobs(ctx, shard, client.JobsOptions{State: state, From: from, Limit: min(left, pageSize-1) + 1})
+			if err != nil {
+				return q.wrapError(ctx, shard, err)
+			}
+			for _, j := range jobs {
+				if left--; left < 0 {
+					err := l.Finish()
+					a.Warnf("only the first %d jobs are listed: raise --limit, or pass 0 for all", limit)
+					return err
+				}
+				if err := l.add(j); err != nil {
+					return err
+				}
+			}
+			from = next
+		}
+	}
+	return l.Finish()
+}
