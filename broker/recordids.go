@@ -223,7 +223,8 @@ func (st *Status) RecordIDNotices() []string {
 		name := t.FullName() + " of tenant " + t.Tenant
 		notices[name] = fmt.Sprintf(
 			"topic %s will reject new record IDs at 100%%, and is at %s, or lower its %s, which is %d",
-			name, limit, kafkaconfig.IDWindowMs, t.Config.IDWindowMs)
+			name, limit, kafkaconfig.IDWindowMs, t.Config.IDWindowMs,
+		)
 	}
 	return slices.Sorted(maps.Values(notices))[:min(len(notices), maxRecordIDNotices)]
 }
