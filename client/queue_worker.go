@@ -24,8 +24,8 @@ var errClaimEnded = fmt.Errorf("%w: the claim could not be extended in time", Er
 // before a claim that could not be extended ends. The handler must then return at once, because another worker may get
 // its key. A job can be delivered more than once.
 //
-// The error's text is stored with the job, as by Queue.Fail. Whoever may consume the queue or read its dead-letter topic
-// can see it.
+// The error's text is stored with the job, as by Queue.Fail. Whoever may consume the queue or read its dead-letter
+// topic can see it.
 type JobHandler func(ctx context.Context, job Job) error
 
 // WorkOptions configures Queue.Work. Zero fields use their defaults.

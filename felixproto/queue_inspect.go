@@ -84,7 +84,9 @@ func jobFailure(f queue.Failure) wire.JobFailure {
 }
 
 // inspectJobs responds to a GroupJobs or a GroupJob.
-func inspectJobs(ctx context.Context, q queue.Queue, m wire.GroupRequest, reader queue.Reader) (_ wire.Message, err error) {
+func inspectJobs(
+	ctx context.Context, q queue.Queue, m wire.GroupRequest, reader queue.Reader,
+) (_ wire.Message, err error) {
 	jobs, next := make([]queue.JobInfo, 1), ids.NoOffset
 	switch m := m.(type) {
 	case *wire.GroupJob:

@@ -158,7 +158,8 @@ func (c *call) describeReset(req *apitypes.ResetRequest, plan *kafka.Reset, out 
 			Note: row.Note,
 		})
 	}
-	out.Summary = fmt.Sprintf("reset the offsets of group %q in %s", req.Group, units.CountNoun(len(plan.Rows), "partition"))
+	out.Summary = fmt.Sprintf("reset the offsets of group %q in %s", req.Group,
+		units.CountNoun(len(plan.Rows), "partition"))
 	if !plan.GroupExists {
 		out.Warnings = append(out.Warnings, fmt.Sprintf("group %q does not exist, so this creates it", req.Group))
 	}
@@ -190,35 +191,44 @@ func deleteGroup(c *call) (response, error) {
 	if err := c.authorizeKafkaGroup(auth.KafkaDelete, req.Group); err != nil {
 		return response{}, err
 	}
-	err := c.withKafka(c.ctx, func(ctx context.Context, k *kafka.Client) error {
-		err := c.describeGroupDeletion(ctx, k, req.Group, &out.Effect)
+	var deadLetters int64
+	err := c.withKafka(c.ctx, func(ctx context.Context, k *kafka.Client) (err error) {
+		deadLetters, err = c.describeGroupDeletion(ctx, k, req.Group, &out.Effect)
 		if err != nil || out.DryRun {
 			return err
 		}
 		if err := permit(&out.Effect, req.UnfinishedJobs, req.Force); err != nil {
 			return err
 		}
+		if overLimit(deadLetters, req.MaxDeadLetters) {
+			return unconfirmed(&out.Effect)
+		}
 		ctx, cancel := c.writeContext()
 		defer cancel()
 		r, err := k.Admin.DeleteGroup(ctx, req.Group) //nolint:contextcheck // see writeContext
 		return kafka.Wrap("delete group "+req.Group, err, r.ErrMessage)
 	})
-	out.Request = apitypes.GroupRequest{Group: req.Group, Force: req.Force, UnfinishedJobs: anyIfSome(out.UnfinishedJobs)}
+	out.Request = apitypes.GroupRequest{
+		Group: req.Group, Force: req.Force, UnfinishedJobs: anyIfSome(out.UnfinishedJobs),
+		MaxDeadLetters: limitFor(deadLetters),
+	}
 	return ok(out), fromKafka(err)
 }
 
-func (c *call) describeGroupDeletion(ctx context.Context, k *kafka.Client, group string, e *apitypes.Effect) error {
+func (c *call) describeGroupDeletion(
+	ctx context.Context, k *kafka.Client, group string, e *apitypes.Effect,
+) (deadLetters int64, _ error) {
 	g, err := k.Group(ctx, group)
 	if err == nil {
 		err = g.RequireEmpty("delete it")
 	}
 	e.Summary = fmt.Sprintf("permanently delete group %q and all its committed offsets", group)
 	if err != nil || !g.IsShare() {
-		return err
+		return 0, err
 	}
 	topics, err := k.QueueTopics(ctx, group)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	var queries []ShardQuery
 	for _, topic := range topics {
@@ -229,7 +239,7 @@ func (c *call) describeGroupDeletion(ctx context.Context, k *kafka.Client, group
 	}
 	states, err := c.inspect(queries)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	sum := total(states)
 	e.UnfinishedJobs = sum.Unfinished
@@ -239,5 +249,5 @@ func (c *call) describeGroupDeletion(ctx context.Context, k *kafka.Client, group
 	if sum.Claimed > 0 {
 		e.InUse = fmt.Sprintf("group %q has %s: stop its workers first", group, units.CountNoun(sum.Claimed, "claimed job"))
 	}
-	return nil
+	return sum.DeadLetters, nil
 }

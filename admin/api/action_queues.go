@@ -117,7 +117,7 @@ func seekQueue(c *call) (response, error) {
 func (q queueAction) planSeek(req *apitypes.SeekRequest, out *apitypes.Seek) (changes []ShardChange, _ error) {
 	queries, err := selectShards(q.topic, req.Selection, ShardQuery{Queue: q.group, CountTime: countTime})
 	if err != nil {
-		return nil, err
+		return nil, badRequest("%v", err) // a status of 404 would stand for a missing topic
 	}
 	states, err := q.inspect(queries)
 	if err != nil {
@@ -211,22 +211,25 @@ func describeSeek(moved QueueState) string {
 }
 
 func deleteQueue(c *call) (response, error) {
-	var req apitypes.QueueRequest
+	var req apitypes.QueueDeletionRequest
 	var out apitypes.QueueDeletion
 	if err := c.readAction(&req, &out.Effect); err != nil {
 		return response{}, err
 	}
-	q, err := c.queueAction(&req)
+	q, err := c.queueAction(&req.QueueRequest)
 	if err != nil {
 		return response{}, err
 	}
-	changes, err := q.planDeletion(&out)
+	changes, deadLetters, err := q.planDeletion(&out)
 	out.Request.Force = req.Force
 	if err != nil || out.DryRun {
 		return ok(out), err
 	}
 	if err := permit(&out.Effect, req.UnfinishedJobs, req.Force); err != nil {
 		return response{}, err
+	}
+	if overLimit(deadLetters, req.MaxDeadLetters) {
+		return response{}, unconfirmed(&out.Effect)
 	}
 	if err := c.apply(changes); err != nil {
 		return response{}, err
@@ -244,16 +247,16 @@ func deleteQueue(c *call) (response, error) {
 }
 
 // planDeletion completes out, and returns the changes that have this effect.
-func (q queueAction) planDeletion(out *apitypes.QueueDeletion) (changes []ShardChange, _ error) {
+func (q queueAction) planDeletion(out *apitypes.QueueDeletion) (changes []ShardChange, deadLetters int64, _ error) {
 	queries := wholeTopic(q.topic, ShardQuery{Queue: q.group})
 	states, err := q.inspect(queries)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	sum := total(states)
 	// A marker for a mistyped name would stop the workers of a queue that is created later.
 	if sum.Position == ids.NoOffset {
-		return nil, newError(http.StatusNotFound, codeNotFound, "%s does not exist", q)
+		return nil, 0, newError(http.StatusNotFound, codeNotFound, "%s does not exist", q)
 	}
 	out.UnfinishedJobs, out.InUse = sum.Unfinished, q.inUse(sum.Claimed)
 	out.Summary = "delete " + q.String() + describeQueueContents(sum.Unfinished, sum.DeadLetters)
@@ -266,12 +269,12 @@ func (q queueAction) planDeletion(out *apitypes.QueueDeletion) (changes []ShardC
 				"node and run felixctl features finalize metadata_v3, or stop the workers first", q)
 		}
 	}
-	out.Request.Group = q.group
+	out.Request.Group, out.Request.MaxDeadLetters = q.group, limitFor(sum.DeadLetters)
 	out.Request.Guard = apitypes.Guard{TopicID: q.topic.ID.String(), UnfinishedJobs: anyIfSome(out.UnfinishedJobs)}
 	for _, query := range queries {
 		changes = append(changes, ShardChange{Kind: kind, Shard: query.Shard, Queue: q.group})
 	}
-	return changes, nil
+	return changes, sum.DeadLetters, nil
 }
 
 func describeQueueContents(jobs, deadLetters int64) string {

@@ -113,7 +113,7 @@ func (c *call) addQueueLoss(e *apitypes.Effect, t *metadata.Topic, states []Shar
 }
 
 func deleteTopic(c *call) (response, error) {
-	var req apitypes.Guard
+	var req apitypes.TopicDeletionRequest
 	var out apitypes.TopicDeletion
 	if err := c.readAction(&req, &out.Effect); err != nil {
 		return response{}, err
@@ -122,10 +122,16 @@ func deleteTopic(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	c.describeDeletion(t, &out.Effect)
-	out.Request = apitypes.Guard{TopicID: t.ID.String(), UnfinishedJobs: anyIfSome(out.UnfinishedJobs)}
-	if out.DryRun {
+	records := c.describeDeletion(t, &out.Effect)
+	out.Request.Guard = apitypes.Guard{TopicID: t.ID.String(), UnfinishedJobs: anyIfSome(out.UnfinishedJobs)}
+	if records >= 0 {
+		out.Request.MaxRecords = limitFor(records)
+	}
+	switch {
+	case out.DryRun:
 		return ok(out), nil
+	case overLimit(records, req.MaxRecords):
+		return response{}, unconfirmed(&out.Effect)
 	}
 	if err := permit(&out.Effect, req.UnfinishedJobs, false); err != nil {
 		return response{}, err
@@ -134,18 +140,20 @@ func deleteTopic(c *call) (response, error) {
 	return ok(out), err
 }
 
-// describeDeletion does not fail, because a topic with an offline partition must remain deletable.
-func (c *call) describeDeletion(t *metadata.Topic, e *apitypes.Effect) {
+// describeDeletion returns the number of records, or -1 if it is unknown. It does not fail, because a topic with an
+// offline partition must remain deletable.
+func (c *call) describeDeletion(t *metadata.Topic, e *apitypes.Effect) int64 {
 	const format = "permanently delete %s (%s)"
 	e.Summary = fmt.Sprintf(format, t.FullName(), "all records of "+units.CountNoun(len(t.Partitions), "partition"))
 	if !t.Durable {
-		return
+		return -1
 	}
-	states, err := c.inspect(wholeTopic(t, ShardQuery{CountTime: countTime, CountBytes: deleteCountBytes / len(t.Partitions)}))
+	query := ShardQuery{CountTime: countTime, CountBytes: deleteCountBytes / len(t.Partitions)}
+	states, err := c.inspect(wholeTopic(t, query))
 	if err != nil {
 		e.Summary += ", including " + apitypes.DescribeJobs(apitypes.AnyJobs)
 		e.UnfinishedJobs, e.Warnings = apitypes.AnyJobs, []string{err.Error()}
-		return
+		return -1
 	}
 	var records apitypes.RecordCount
 	for _, s := range states {
@@ -153,4 +161,5 @@ func (c *call) describeDeletion(t *metadata.Topic, e *apitypes.Effect) {
 	}
 	e.Summary = fmt.Sprintf(format, t.FullName(), records)
 	c.addQueueLoss(e, t, states)
+	return records.Count
 }

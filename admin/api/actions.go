@@ -15,8 +15,8 @@ import (
 // A destructive action first works out its effect, which is all that a dry run does. The result includes a request that
 // pins down that effect. See "Destructive actions" in docs/reference/control-api.md.
 //
-// The actions have routes of their own, because a node of 0.3.0 ignores an unknown parameter of the older ones. It would
-// take the dry run of a deletion for the deletion.
+// The actions have routes of their own, because a node of 0.3.0 ignores an unknown parameter of the older ones. It
+// would take the dry run of a deletion for the deletion.
 
 // maxListed limits the partitions or topics that a summary names.
 const maxListed = 10
@@ -34,7 +34,7 @@ func actionRoutes() []route {
 		{
 			path: stream + "/delete", perm: deletePerm,
 			summary: "Delete a stream, unless that loses more than the caller accepts", handle: deleteTopic,
-			request: apitypes.Guard{}, responses: map[int]any{http.StatusOK: apitypes.TopicDeletion{}},
+			request: apitypes.TopicDeletionRequest{}, responses: map[int]any{http.StatusOK: apitypes.TopicDeletion{}},
 		},
 		{
 			path: stream + "/change", perm: "stream.manage on the stream; for configs, AlterConfigs on its topic suffices",
@@ -49,7 +49,7 @@ func actionRoutes() []route {
 		{
 			path: stream + "/delete-queue", perm: "group.manage on the queue",
 			summary: "Delete a queue and its dead letters", handle: deleteQueue,
-			request: apitypes.QueueRequest{}, responses: map[int]any{http.StatusOK: apitypes.QueueDeletion{}},
+			request: apitypes.QueueDeletionRequest{}, responses: map[int]any{http.StatusOK: apitypes.QueueDeletion{}},
 		},
 		{
 			path: tenant + "/reset-group", perm: "Read on the Kafka group and on its topics",
@@ -149,6 +149,13 @@ func anyIfSome(jobs int64) int64 {
 	}
 	return apitypes.AnyJobs
 }
+
+// limitFor returns the number of records or dead letters that a deletion accepts after a preview has shown n. It leaves
+// room for those that arrive during the question, or a topic that is in use could never be deleted.
+func limitFor(n int64) *int64 { return new(2 * n) }
+
+// overLimit reports whether n, which is negative if it is unknown, may exceed an optional limit.
+func overLimit(n int64, limit *int64) bool { return limit != nil && (n < 0 || n > *limit) }
 
 // addJobs adds two numbers of jobs, either of which may be unknown.
 func addJobs(a, b int64) int64 {

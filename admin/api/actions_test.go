@@ -357,8 +357,28 @@ func TestGroupActionsDoWhatTheirPreviewShowed(t *testing.T) {
 	r.rejects(http.StatusNotFound, remove, r.admin, `{"group":"g"}`, "does not exist")
 }
 
-func TestRouteWithoutADryRunRejectsTheParameter(t *testing.T) {
+func TestDeletionStopsIfMuchMoreHasArrivedSinceItsPreview(t *testing.T) {
 	r := newActionFixture(t)
+	path, body := actionStream+"/delete-queue", `{"group":"g","force":true}`
+	r.setQueue(0, QueueState{})
+	confirmed := r.preview(path, r.admin, body, "0 dead letters")
+	r.setQueue(0, QueueState{DeadLetters: 1})
+	r.rejects(http.StatusConflict, path, r.admin, confirmed, "1 dead letter")
+	confirmed = r.preview(path, r.admin, body, "1 dead letter")
+	r.setQueue(0, QueueState{DeadLetters: 2})
+	r.expect(http.StatusOK, http.MethodPost, path, r.admin, confirmed)
+	clear(r.shards.applied)
+
+	path = actionStream + "/delete"
+	r.shards.down[1] = true
+	r.rejects(http.StatusConflict, path, r.admin, `{"unfinished_jobs":-1,"max_records":99}`, "all records")
+}
+
+func TestDryRunIsNeverTakenForTheChange(t *testing.T) {
+	r := newActionFixture(t)
+	for _, query := range []string{"?dry_run", "?dry_run=", "?dry_run=1", "?dryrun=true"} {
+		r.expect(http.StatusBadRequest, http.MethodPost, actionStream+"/delete"+query, r.admin, "{}")
+	}
 	r.expect(http.StatusBadRequest, http.MethodDelete, actionStream+"?dry_run=true", r.admin, "")
 	r.expect(http.StatusOK, http.MethodGet, actionStream+"?dry_run=true", r.admin, "")
 }

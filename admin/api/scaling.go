@@ -168,7 +168,7 @@ func (c *call) previewRemoval(n *metadata.Node, removal metadata.RemoveNode) (_ 
 		warn("%s; they will be under-replicated until a node is added", out.UnplaceableNote())
 	}
 	if voters := c.voters(); len(voters) == 3 && slices.Contains(voters, n.ID) {
-		warn(`only two controllers will remain, and Raft needs both of them: see "Add a controller" in docs/guides/cluster.md`)
+		warn(`only two controllers will remain, and Raft needs both: see "Add a controller" in docs/guides/cluster.md`)
 	}
 	warn("node %s can never return as it is: it would need a new certificate and an empty data directory", n.ID)
 	return ok(out), nil

@@ -67,8 +67,12 @@ func (c *call) rejectUnusedInput() error {
 		return slices.ContainsFunc(rt.query, func(p parameter) bool { return p.name == name })
 	}
 	// Ignoring this parameter would make the change that the caller only wants to preview.
-	if rt.method != http.MethodGet && !declares("dry_run") && c.request.URL.Query().Has("dry_run") {
+	switch query := c.request.URL.Query(); {
+	case rt.method == http.MethodGet || !query.Has("dry_run"):
+	case !declares("dry_run"):
 		return badRequest("unknown query parameter dry_run: this route has no dry run")
+	case query.Get("dry_run") == "":
+		return badRequest("dry_run must be true or false")
 	}
 	if !rt.isStrict() {
 		return nil

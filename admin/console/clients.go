@@ -14,7 +14,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
@@ -178,15 +177,6 @@ func (r *request) kafka() (_ *kgo.Client, err error) {
 		c.kafka, err = r.newKafkaClient()
 	}
 	return c.kafka, err
-}
-
-// admin is like kafka, but returns an admin client.
-func (r *request) admin() (*kadm.Client, error) {
-	kafka, err := r.kafka()
-	if err != nil {
-		return nil, err
-	}
-	return kadm.NewClient(kafka), nil
 }
 
 // callSeed sends a Kafka request to the seed broker. That is normally this node, so the next page shows the change.

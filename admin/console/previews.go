@@ -64,14 +64,15 @@ func previewQueueDeletion(r *request) preview {
 }
 
 func deleteQueue(r *request) (outcome, error) {
-	var req apitypes.QueueRequest
+	var req apitypes.QueueDeletionRequest
 	if err := r.previewed(&req); err != nil {
 		return outcome{}, err
 	}
 	req.Group, req.Force = r.path("group"), r.forced()
 	var out apitypes.QueueDeletion
 	err := r.rest(http.MethodPost, r.streamAction("delete-queue"), req, &out)
-	return outcome{message: "Deleted queue group " + req.Group + ". " + sentence(out.Afterwards), next: link("queues")}, err
+	message := "Deleted queue group " + req.Group + ". " + sentence(out.Afterwards)
+	return outcome{message: message, next: link("queues")}, err
 }
 
 func previewGroupDeletion(r *request) preview {

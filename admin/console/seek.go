@@ -25,10 +25,11 @@ type seekPage struct {
 	AtMs              int64 // the time that was previewed, if any
 }
 
-// Change returns how far a row moves: negative to deliver records again, positive to skip them.
+// Change returns how far a row moves: negative to deliver records again, positive to skip them. Without a position, a
+// consumer may have begun at the oldest record.
 func (seekPage) Change(row apitypes.MovedPartition) int64 {
 	if row.Old < 0 {
-		return 0
+		return row.New - row.Start
 	}
 	return row.New - row.Old
 }

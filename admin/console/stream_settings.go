@@ -79,7 +79,8 @@ func addShards(r *request) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
-	if seen := r.value("topic_id"); seen != "" && seen != ids.TopicID(measureTopics(r, page.Topic)[page.Topic].id).String() {
+	seen := r.value("topic_id")
+	if seen != "" && seen != ids.TopicID(measureTopics(r, page.Topic)[page.Topic].id).String() {
 		return outcome{}, invalid("The topic was deleted and created again since this page was loaded. Check it again.")
 	}
 	total, err := parseCount[int32](r, "shards", math.MaxInt32)
@@ -173,7 +174,7 @@ func deleteStreamCommand(r *request) command {
 }
 
 func deleteStream(r *request) (outcome, error) {
-	var req apitypes.Guard
+	var req apitypes.TopicDeletionRequest
 	if err := r.previewed(&req); err != nil {
 		return outcome{}, err
 	}

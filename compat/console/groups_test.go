@@ -116,10 +116,10 @@ func TestOffsetResetIsPreviewedBeforeItApplies(t *testing.T) {
 }
 
 func TestEditWithdrawsAResetAndADoubleClickShiftsOnce(t *testing.T) {
-	shared.run(t, "felixctl stream create refunds --shards 1")
+	shared.run(t, "felixctl stream create shifts --shards 1")
 	producer := shared.kafka(t)
-	produce(t, producer, "refunds", 1, 300)
-	commit(t, producer, "shifted", "refunds", 250)
+	produce(t, producer, "shifts", 1, 300)
+	commit(t, producer, "shifted", "shifts", 250)
 	p := shared.admin(t)
 	p.open("/groups/shifted/reset?to=shift&value=-10")
 	p.fill("value", "-100")

@@ -22,7 +22,7 @@ const mutations = `
 /streams/default/tickets/settings        add-shards shards=2
 /streams/default/tickets/trim?before=5   trim      confirm=tickets previewed={"offsets":{"0":5}}
 /groups/support                          delete    confirm=support previewed={}
-/groups/support/reset?to=latest          apply     confirm=support
+/groups/support/reset?to=latest          apply     confirm=support previewed={}
 /transactions?id=refunds-1               abort     confirm=refunds-1
 /queues/default/tickets/agents           delete    confirm=agents previewed={}
 /queues/default/tickets/agents/seek      apply     confirm=agents previewed={"offsets":{"0":5}}

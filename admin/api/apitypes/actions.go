@@ -101,10 +101,16 @@ func (c RecordCount) String() string {
 	return units.CountNoun(c.Count, "record")
 }
 
-// TopicDeletion is the result of deleting a topic.
+// TopicDeletionRequest deletes a topic.
+type TopicDeletionRequest struct {
+	Guard
+	MaxRecords *int64 `json:"max_records,omitzero" jsonschema_description:"Reject the deletion if the topic may have more records."`
+}
+
+// TopicDeletion is the result of a TopicDeletionRequest.
 type TopicDeletion struct {
 	Effect
-	Request Guard `json:"request" jsonschema_description:"Send this to do exactly what a dry run has shown."`
+	Request TopicDeletionRequest `json:"request" jsonschema_description:"Send this to do exactly what a dry run has shown."`
 }
 
 // TopicChangeRequest changes either the configs or the settings of a topic.
@@ -135,18 +141,24 @@ type DefaultsChange struct {
 	Request DefaultsChangeRequest `json:"request" jsonschema_description:"Send this to do exactly what a dry run has shown."`
 }
 
-// QueueRequest deletes a queue, or is a part of a SeekRequest.
+// QueueRequest is the part that the requests for a queue have in common.
 type QueueRequest struct {
 	Guard
 	Group string `json:"group"`
 	Force bool   `json:"force,omitzero" jsonschema_description:"Proceed although the queue is in use."`
 }
 
-// QueueDeletion is the result of deleting a queue.
+// QueueDeletionRequest deletes a queue.
+type QueueDeletionRequest struct {
+	QueueRequest
+	MaxDeadLetters *int64 `json:"max_dead_letters,omitzero" jsonschema_description:"Reject the deletion if there are more dead letters."`
+}
+
+// QueueDeletion is the result of a QueueDeletionRequest.
 type QueueDeletion struct {
 	Effect
-	Afterwards string       `json:"afterwards" jsonschema_description:"What happens to the queue's workers."`
-	Request    QueueRequest `json:"request" jsonschema_description:"Send this to do exactly what a dry run has shown."`
+	Afterwards string               `json:"afterwards" jsonschema_description:"What happens to the queue's workers."`
+	Request    QueueDeletionRequest `json:"request" jsonschema_description:"Send this to do exactly what a dry run has shown."`
 }
 
 // SeekRequest moves or creates a queue.
@@ -206,6 +218,7 @@ type GroupRequest struct {
 	Group          string `json:"group"`
 	Force          bool   `json:"force,omitzero" jsonschema_description:"Proceed although the queues of a share group have claimed jobs."`
 	UnfinishedJobs int64  `json:"unfinished_jobs,omitzero" jsonschema_description:"Reject the action if it affects more jobs. The default is 0, and -1 accepts any."`
+	MaxDeadLetters *int64 `json:"max_dead_letters,omitzero" jsonschema_description:"Reject the deletion if there are more dead letters."`
 }
 
 // GroupDeletion is the result of a GroupRequest.

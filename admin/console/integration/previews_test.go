@@ -81,6 +81,10 @@ func TestResetCommitsThePreviewedOffsets(t *testing.T) {
 	commit(3)
 	b.confirmPage(preview, "apply", "confirm", "g").want(http.StatusUnprocessableEntity, "committed another offset")
 	wantCommitted(3)
+
+	node.CreateStream("unread", 1)
+	publishValues(t, node, "unread", []byte("a"), []byte("b"))
+	b.get("/groups/g/reset?to=latest&topic=unread").want(http.StatusOK, "skip up to 2 records")
 }
 
 func TestSeekPreviewCountsRedrivenJobs(t *testing.T) {

@@ -17,8 +17,11 @@ type Action struct {
 	control *ControlClient // nil if the settings lead to no control API
 	path    string
 
-	rejection error // of a preview that was not served
-	// Unavailable is why a configured control API has not served the preview. It is nil if the API has denied it.
+	// NoListener means that the command can act only through the control API, as whoever that knows.
+	NoListener bool
+	rejection  error // of a preview that was not served
+	// Unavailable is why a configured control API has not served the preview. It is nil if the API has denied it to the
+	// user of the listener, which then denies the action too.
 	Unavailable error
 }
 
@@ -31,25 +34,21 @@ func (a *App) NewAction(control *ControlClient, path func(*ControlClient) string
 	return action
 }
 
-// ActionClient returns a client for the control API if that acts as the same principal as the command's listener, and
-// otherwise nil. With another token, an action could reach the topic of another tenant. The caller must close it.
-func (a *App) ActionClient(ctx context.Context) *ControlClient {
+// WithActionClient calls work with a client for the control API, which is nil if the settings lead to none.
+func (a *App) WithActionClient(work func(*ControlClient) error) error {
 	if a.Control == nil {
-		return nil
+		return work(nil)
 	}
 	c, err := a.Control.NewControlClient()
 	if err != nil {
-		return nil
+		return err
 	}
-	if !a.SharesIdentity(ctx, c) {
-		c.Close()
-		return nil
-	}
-	return c
+	defer c.Close()
+	return work(c)
 }
 
-// SharesIdentity reports whether c acts as the principal that the command uses on its own listener.
-func (a *App) SharesIdentity(ctx context.Context, c *ControlClient) bool {
+// sharesIdentity reports whether c acts as the principal that the command uses on its own listener.
+func (a *App) sharesIdentity(ctx context.Context, c *ControlClient) bool {
 	if !a.HasCredential(auth.AudienceBroker) {
 		return c.Tenant == cmp.Or(a.Tenant, DevelopmentTenant) // without SASL, the listener chooses the tenant
 	}
@@ -81,6 +80,12 @@ func (x *Action) Preview(ctx context.Context, req, out any) (served bool, _ erro
 	if x.control == nil {
 		return false, nil
 	}
+	// With another token, an action could reach the topic of another tenant.
+	if !x.NoListener && !x.app.sharesIdentity(ctx, x.control) {
+		x.rejection = RejectedErrorf("the control API's credential is not that of the listener's user")
+		x.Unavailable = x.rejection
+		return false, nil
+	}
 	err := x.control.Do(ctx, http.MethodPost, x.path+"?dry_run=true", req, out)
 	e, responded := errors.AsType[*APIError](err)
 	switch {
@@ -88,11 +93,12 @@ func (x *Action) Preview(ctx context.Context, req, out any) (served bool, _ erro
 		return true, err
 	case !responded:
 		x.Unavailable = err
-	case e.Status == http.StatusForbidden, e.Status == http.StatusUnauthorized:
-		// The listener decides for itself whether the user may do this.
+	case e.Status == http.StatusForbidden && (x.NoListener || x.app.HasCredential(auth.AudienceBroker)):
+		// The listener requires the same permission of the same user, and gives its usual error.
 	case e.Message == apitypes.NoRouteMessage:
-		x.Unavailable = errors.New("the server has yet to be upgraded")
-	case e.Status == http.StatusServiceUnavailable:
+		err = RejectedErrorf("the server has yet to be upgraded")
+		x.Unavailable = err
+	case e.Status == http.StatusServiceUnavailable, e.Status == http.StatusForbidden, e.Status == http.StatusUnauthorized:
 		x.Unavailable = e
 	default:
 		return true, err
@@ -128,6 +134,14 @@ func (x *Action) Show(e *apitypes.Effect, forced bool) error {
 func (x *Action) Accepts(previewed int64) int64 {
 	if x.app.yes {
 		return apitypes.AnyJobs
+	}
+	return previewed
+}
+
+// Limit is like Accepts for an optional limit.
+func (x *Action) Limit(previewed *int64) *int64 {
+	if x.app.yes {
+		return nil
 	}
 	return previewed
 }

@@ -345,7 +345,9 @@ func (c *ControlClient) responseError(path string, resp *http.Response, text []b
 			hint = "see felixctl namespace ls, or create it with felixctl namespace create " + c.App.Namespace
 		}
 	case http.StatusServiceUnavailable:
-		status, hint = ExitUnreachable, "check whether the request took effect, then try again"
+		if status, hint = ExitUnreachable, "try again"; !strings.HasSuffix(path, "dry_run=true") {
+			hint = "check whether the request took effect, then try again"
+		}
 	case http.StatusInternalServerError:
 		status = ExitFailure
 	}

@@ -2,12 +2,15 @@ package ctl
 
 import (
 	"bytes"
+	"os"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // slowUser is a terminal's input that runs meanwhile before it confirms.
@@ -64,6 +67,10 @@ func TestConfirmedCommandLeavesARecreatedTopicAlone(t *testing.T) {
 			confirmAfter(t, recreate, cli.ExitRejected, line, flag, "created again")
 			run(cli.ExitOK, "queue ls -o json", `"lag": 3`)
 		}
+	}
+	for _, line := range []string{"queue seek t g latest", "queue delete t g"} {
+		confirmAfter(t, recreate, cli.ExitRejected, line+" --brokers="+s.Addrs().Native, s.configFlag(), "created again")
+		run(cli.ExitOK, "queue ls -o json", `"lag": 3`)
 	}
 	confirmAfter(t, func() {}, cli.ExitOK, onTopics[0], s.brokersFlag(), "trimmed")
 }
@@ -127,4 +134,37 @@ func TestActionNeverUsesTheControlTokenOfAnotherPrincipal(t *testing.T) {
 		"stream.subscribe:stream:default/default/t")
 	run(cli.ExitRejected, "queue delete t g --yes --token="+reader, "requires permission")
 	run(cli.ExitOK, "queue describe t g")
+}
+
+func TestDeletionOfAnEmptyTopicSparesRecordsThatArriveDuringTheQuestion(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	run := runner(t, s.configFlag())
+	run(cli.ExitOK, "topic create t --partitions 1")
+	produce := func() { run(cli.ExitOK, "produce t a") }
+	confirmAfter(t, produce, cli.ExitRejected, "topic delete t", s.configFlag(), "(0 records)", "(1 record)")
+	confirmAfter(t, produce, cli.ExitOK, "topic delete t", s.configFlag(), "(1 record)")
+}
+
+func TestCommandAsksAboutJobsIfItsControlTokenGetsNoPreview(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	run := runner(t, s.configFlag())
+	run(cli.ExitOK, "topic create t --partitions 1 --config retention.ms=5000")
+	run(cli.ExitOK, "produce t a")
+	run(cli.ExitOK, "queue seek t g earliest --yes")
+	config, err := os.ReadFile(s.FelixctlConfig())
+	testutil.Must(t, err)
+	path := regexp.MustCompile(`controlplane_token_file = "(.*)"`).FindSubmatch(config)[1]
+	own, err := os.ReadFile(string(path))
+	testutil.Must(t, err)
+	signed := string(own[:bytes.LastIndexByte(own, '.')])
+	other := mintToken(t, s.devDir(), nil, "stream.manage:stream:default/default/t")
+	for _, token := range []string{other, signed + other[strings.LastIndexByte(other, '.'):]} {
+		testutil.Must(t, os.WriteFile(string(path), []byte(token), 0o600))
+		for _, line := range []string{"topic set t -c retention.ms=1000", "topic trim t --before end", "topic delete t"} {
+			run(cli.ExitUsage, line, "unknown number of unfinished jobs")
+		}
+		run(cli.ExitOK, "topic set t -c retention.ms=6000 -c retention.bytes=-1")
+	}
 }

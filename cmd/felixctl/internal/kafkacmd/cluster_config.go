@@ -149,7 +149,9 @@ func (a *app) alterBrokerConfigs(ctx context.Context, changes []kadm.AlterConfig
 	apply := func() error { return send((*kadm.Client).AlterBrokerConfigs) }
 	var err error
 	if mayDelete {
-		err = a.changeRetentionDefaults(ctx, byName, apply)
+		err = a.WithActionClient(func(control *cli.ControlClient) error {
+			return a.changeRetentionDefaults(ctx, control, byName, apply)
+		})
 	} else {
 		err = apply()
 	}
@@ -160,13 +162,13 @@ func (a *app) alterBrokerConfigs(ctx context.Context, changes []kadm.AlterConfig
 }
 
 // changeRetentionDefaults asks for confirmation, and then applies changes. It calls byKafka if it gets no preview.
-func (a *app) changeRetentionDefaults(ctx context.Context, changes configChanges, byKafka func() error) error {
+func (a *app) changeRetentionDefaults(
+	ctx context.Context, control *cli.ControlClient, changes configChanges, byKafka func() error,
+) error {
 	const question = "change which records are deleted, in every topic that has no value of its own"
-	control := a.ActionClient(ctx)
-	if control != nil {
-		defer control.Close()
-	}
-	action := a.NewAction(control, func(*cli.ControlClient) string { return cli.JoinPath("v1", "topic-defaults", "change") })
+	action := a.NewAction(control, func(*cli.ControlClient) string {
+		return cli.JoinPath("v1", "topic-defaults", "change")
+	})
 	var preview apitypes.DefaultsChange
 	served, err := action.Preview(ctx, apitypes.DefaultsChangeRequest{Configs: *configsPatch(changes)}, &preview)
 	if err != nil {

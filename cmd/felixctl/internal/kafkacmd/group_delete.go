@@ -34,7 +34,9 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 				return err
 			}
 			defer c.Close()
-			return a.deleteGroups(ctx, c, names, force)
+			return a.WithActionClient(func(control *cli.ControlClient) error {
+				return a.deleteGroups(ctx, c, control, names, force)
+			})
 		},
 	}
 	del.Flags().BoolVar(&force, "force", false, "proceed although jobs of a share group's queues are claimed")
@@ -48,11 +50,9 @@ type GroupDeleteResult struct {
 	Error   string `json:"error,omitempty"`
 }
 
-func (a *app) deleteGroups(ctx context.Context, c *kafka.Client, names []string, force bool) (err error) {
-	control := a.ActionClient(ctx)
-	if control != nil {
-		defer control.Close()
-	}
+func (a *app) deleteGroups(
+	ctx context.Context, c *kafka.Client, control *cli.ControlClient, names []string, force bool,
+) (err error) {
 	summaries, deletions := make([]string, len(names)), make([]func() error, len(names))
 	for i, name := range names {
 		action := a.NewAction(control, func(c *cli.ControlClient) string { return c.TenantPath("delete-group") })
@@ -81,6 +81,7 @@ func (a *app) planGroupDeletion(
 	var preview apitypes.GroupDeletion
 	if served, err := action.Preview(ctx, apitypes.GroupRequest{Group: name, Force: force}, &preview); served {
 		preview.Request.UnfinishedJobs = action.Accepts(preview.Request.UnfinishedJobs)
+		preview.Request.MaxDeadLetters = action.Limit(preview.Request.MaxDeadLetters)
 		run = func() error { return action.Run(ctx, preview.Request, nil) }
 		return preview.Summary, run, cmp.Or(err, action.Show(&preview.Effect, force))
 	}

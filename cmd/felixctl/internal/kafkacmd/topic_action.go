@@ -15,15 +15,12 @@ import (
 func (a *topicAdmin) previewTopic(
 	ctx context.Context, t *topic, name string, guard *apitypes.Guard, req, out any,
 ) (_ *cli.Action, served bool, _ error) {
-	control := a.control
 	if t.detail != nil {
 		// The control API then rejects the action if it belongs to another cluster or tenant than the listener.
 		guard.TopicID = ids.TopicID(t.detail.ID).String()
-		if control != nil && !a.SharesIdentity(ctx, control) {
-			control = nil
-		}
 	}
-	action := a.NewAction(control, func(c *cli.ControlClient) string { return c.StreamPath(t.name) + "/" + name })
+	action := a.NewAction(a.control, func(c *cli.ControlClient) string { return c.StreamPath(t.name) + "/" + name })
+	action.NoListener = t.detail == nil
 	served, err := action.Preview(ctx, req, out)
 	return action, served, err
 }

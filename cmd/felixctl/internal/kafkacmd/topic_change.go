@@ -27,7 +27,9 @@ func configsPatch(changes configChanges) *apitypes.TopicConfigsPatch {
 }
 
 // change applies changes to t, whose configs were before. It sets the number of replicas unless that is nil.
-func (a *topicAdmin) change(ctx context.Context, t *topic, before configList, changes configChanges, replicas *int64) error {
+func (a *topicAdmin) change(
+	ctx context.Context, t *topic, before configList, changes configChanges, replicas *int64,
+) error {
 	mayDelete := false
 	for name := range changes {
 		mayDelete = mayDelete || kafka.MayDeleteRecords(name)
@@ -51,7 +53,7 @@ func (a *topicAdmin) change(ctx context.Context, t *topic, before configList, ch
 		return cli.WithOp("change configuration of "+t.name.String(), err)
 	case preview.UnfinishedJobs != 0:
 		err = action.Confirm(&preview.Effect, false)
-	case action.Unavailable != nil:
+	case action.Unavailable != nil && !onlyRaisesLimits(before, changes):
 		err = a.Confirm("change which records of " + t.name.String() + " are deleted" + action.UnknownJobs())
 	default:
 		err = a.confirmLowerLimit(t, before, changes)
@@ -76,6 +78,26 @@ func (a *topicAdmin) change(ctx context.Context, t *topic, before configList, ch
 		return cli.WithOp("changed the configs, but not the replicas", err)
 	}
 	return err
+}
+
+// onlyRaisesLimits reports whether changes certainly delete nothing that the topic would have kept.
+func onlyRaisesLimits(before configList, changes configChanges) bool {
+	for name, value := range changes {
+		if !kafka.MayDeleteRecords(name) || value != nil && *value == "-1" {
+			continue
+		}
+		// A topic's first own limit ends the protection that unfinished jobs have under the default.
+		old := before.get(name)
+		if value == nil || old.Source != sourceTopic {
+			return false
+		}
+		from, fromErr := strconv.ParseInt(old.Value, 10, 64)
+		to, toErr := strconv.ParseInt(*value, 10, 64)
+		if fromErr != nil || toErr != nil || from < 0 || to < from {
+			return false
+		}
+	}
+	return true
 }
 
 // confirmLowerLimit asks on a terminal before a retention limit is lowered. As with Kafka's tools, a script needs no

@@ -58,9 +58,9 @@ func (a *app) topicDeleteCommand() *cobra.Command {
 
 // planDeletion describes the deletion of t, and returns the function that runs it.
 func (a *topicAdmin) planDeletion(ctx context.Context, t *topic) (summary string, run func() error, _ error) {
-	var req apitypes.Guard
+	var req apitypes.TopicDeletionRequest
 	var preview apitypes.TopicDeletion
-	action, served, err := a.previewTopic(ctx, t, "delete", &req, &req, &preview)
+	action, served, err := a.previewTopic(ctx, t, "delete", &req.Guard, &req, &preview)
 	if err != nil {
 		return "", nil, err
 	}
@@ -69,6 +69,7 @@ func (a *topicAdmin) planDeletion(ctx context.Context, t *topic) (summary string
 		return summary, func() error { return a.delete(ctx, t) }, nil
 	}
 	preview.Request.UnfinishedJobs = action.Accepts(preview.Request.UnfinishedJobs)
+	preview.Request.MaxRecords = action.Limit(preview.Request.MaxRecords)
 	run = func() error {
 		return cli.WithOp("delete topic "+t.name.String(), action.Run(ctx, preview.Request, nil))
 	}

@@ -73,7 +73,9 @@ var positionKinds = map[logpos.Kind]string{
 }
 
 // trim deletes the records before a position, which the user has written as text.
-func (a *topicAdmin) trim(ctx context.Context, t *topic, partitions []int32, before logpos.Position, text string) error {
+func (a *topicAdmin) trim(
+	ctx context.Context, t *topic, partitions []int32, before logpos.Position, text string,
+) error {
 	var req apitypes.TrimRequest
 	req.Position = &apitypes.Position{Kind: positionKinds[before.Kind], Value: max(before.Value, 0)}
 	req.Partitions = partitions

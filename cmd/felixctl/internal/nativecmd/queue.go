@@ -17,6 +17,7 @@ import (
 // queueTarget is the queue group and the shards that a command acts on.
 type queueTarget struct {
 	*client.Queue
+	stream       client.Stream
 	topic, group string // as Kafka clients name them
 	conn         *Conn
 	name         string // for messages
@@ -80,7 +81,7 @@ func (a *app) openQueue(work func(context.Context, *queueTarget, []string) error
 			return err
 		}
 		q := &queueTarget{Queue: n.Queue(s, args[1]), conn: n, name: fmt.Sprintf("queue group %q of %s", args[1], s)}
-		q.topic, q.group = ids.StreamName(s.Namespace, s.Name), args[1]
+		q.stream, q.topic, q.group = s, ids.StreamName(s.Namespace, s.Name), args[1]
 		for shard := range uint32(count) {
 			q.shards = append(q.shards, shard)
 		}

@@ -32,18 +32,37 @@ func (a *app) withQueueAction(ctx context.Context, args []string, name string, w
 	if err != nil {
 		return err
 	}
-	control := a.ActionClient(ctx)
-	if control != nil {
-		defer control.Close()
+	return a.WithActionClient(func(control *cli.ControlClient) error {
+		return work(a.NewAction(control, func(c *cli.ControlClient) string { return c.StreamPath(stream) + "/" + name }))
+	})
+}
+
+// watchTopic returns a function that fails if the topic of q has been replaced meanwhile. It cannot tell if the user
+// may not read the topic, or if the server is of release 0.3.0.
+func (q *queueTarget) watchTopic(ctx context.Context) (check func() error) {
+	bounds, _ := q.conn.Bounds(ctx, q.stream, 0)
+	o := client.ReadOptions{From: bounds.End, MaxRecords: 1}
+	page, _ := q.conn.Read(ctx, q.stream, 0, o)
+	return func() error {
+		o.Verify = page.Position
+		if _, err := q.conn.Read(ctx, q.stream, 0, o); errors.Is(err, client.ErrReplaced) {
+			return cli.RejectedErrorf("%s was deleted and created again since the question; nothing was changed", q.topic)
+		}
+		return nil
 	}
-	return work(a.NewAction(control, func(c *cli.ControlClient) string { return c.StreamPath(stream) + "/" + name }))
 }
 
 // confirmNatively asks a question about q. Unless force is set, it then fails if jobs are claimed or that is unknown.
-func (a *app) confirmNatively(ctx context.Context, q *queueTarget, action *cli.Action, question string, force bool) error {
+func (a *app) confirmNatively(
+	ctx context.Context, q *queueTarget, action *cli.Action, question string, force bool,
+) error {
 	a.Warnf("cannot count the affected jobs, or look for share consumers: %v",
 		cmp.Or(action.Rejection(), errors.New("this requires the control API")))
-	if err := a.Confirm(question); err != nil || force {
+	checkTopic := q.watchTopic(ctx)
+	if err := a.Confirm(question); err != nil {
+		return err
+	}
+	if err := checkTopic(); err != nil || force {
 		return err
 	}
 	infos, err := q.describeAll(ctx) // only now, because a worker may start during the question
@@ -200,12 +219,14 @@ creating it again. A queue with claimed jobs or share consumers requires --force
 	return cmd
 }
 
-func (a *app) deleteQueue(ctx context.Context, action *cli.Action, preview *apitypes.QueueDeletion, topic string) error {
+func (a *app) deleteQueue(
+	ctx context.Context, action *cli.Action, preview *apitypes.QueueDeletion, topic string,
+) error {
 	req := preview.Request
 	if err := action.Confirm(&preview.Effect, req.Force); err != nil {
 		return err
 	}
-	req.UnfinishedJobs = action.Accepts(req.UnfinishedJobs)
+	req.UnfinishedJobs, req.MaxDeadLetters = action.Accepts(req.UnfinishedJobs), action.Limit(req.MaxDeadLetters)
 	var done apitypes.QueueDeletion
 	if err := action.Run(ctx, req, &done); err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
 )
 
-// JobInfoRow is one entry in the output of "queue jobs". It has no content if the job is finished or its record is gone.
+// JobInfoRow is one entry in the output of "queue jobs". It has no content if the job is finished or has no record.
 type JobInfoRow struct {
 	Shard       uint32      `json:"partition"`
 	Offset      int64       `json:"offset"`
@@ -93,9 +93,9 @@ func (a *app) queueJobsCommand() *cobra.Command {
 	var limit int
 	cmd := &cobra.Command{
 		Use: "jobs TOPIC GROUP [PARTITION:OFFSET...]", Short: "Show jobs with their state and their last error",
-		Long: `List a queue group's unfinished jobs in the order of their offsets, or show the named jobs in any state. This claims
-nothing. A job is ready, waiting for its time or a retry, blocked by an earlier job of its key, claimed, dead or
-finished. The table shortens keys and values; -o json has them whole.`,
+		Long: `List a queue group's unfinished jobs in the order of their offsets, or show the named jobs in any state.
+This claims nothing. A job is ready, waiting for its time or a retry, blocked by an earlier job of its key, claimed,
+dead or finished. The table shortens keys and values; -o json has them whole.`,
 		Args: cli.MinArgs(2), Example: "  felixctl queue jobs emails senders --state waiting\n" +
 			"  felixctl queue jobs emails senders 0:42",
 	}
