@@ -25,7 +25,7 @@ type OnceAck struct {
 
 // PublishOnce stores r unless the stream has stored a record with the same key and id within its felix.id.window.ms,
 // which is an hour by default. It returns the position of the record once that is committed. Any process can repeat
-// the call, or send the same id over HTTP. It is safe for concurrent use.
+// the call, or send the same id over HTTP. It is safe for concurrent use, and concurrent calls share requests.
 //
 // The id has 1 to 255 bytes, and readers find it in the header "felix-id". It is checked only in the record's shard.
 // Unless r.Shard is set, the stream's partitioner selects that by the key or, without a key, by the id. A repeat can
@@ -45,7 +45,9 @@ func (c *Client) PublishOnce(ctx context.Context, s Stream, id string, r Record)
 	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
 	call := onceCall{c: c, stream: s, key: r.Key, explicitShard: r.Shard}
-	call.request = wire.PublishOnce{StreamScope: c.scope(s), ID: []byte(id), Record: record, RequestID: c.requestID()}
+	call.request = wire.PublishOnce{
+		StreamScope: c.scope(s), IDs: [][]byte{[]byte(id)}, Records: [][]byte{record}, RequestID: c.requestID(),
+	}
 	ack, err := call.run(ctx)
 	if err != nil && call.uncertain && !errors.Is(err, ErrOutcomeUnknown) && !errors.Is(err, ErrIDReused) {
 		err = &outcomeUnknownError{err} // the last attempt was rejected, but an earlier one may have succeeded
@@ -126,11 +128,14 @@ func (o *onceCall) attempt(ctx context.Context) (OnceAck, error) {
 		}
 		m.Shard, m.Shards = wire.Some(r.partition(StreamPartitioner, o.key)), wire.Some(r.shards)
 		if o.key == nil {
-			m.Shard.Value = wire.ShardOf(m.ID, r.shards, wire.MappingJumpHash)
+			m.Shard.Value = wire.ShardOf(m.IDs[0], r.shards, wire.MappingJumpHash)
 		}
 	}
 	// As a request that is not idempotent, it fails with ErrOutcomeUnknown if the response is lost.
 	resp, err := o.c.requestOnce(ctx, o.stream, m.Shard.Value, false, m)
+	if ok, stored := resp.(*wire.PublishOnceOK); stored {
+		resp = resultOf(ok, 0)
+	}
 	if err == nil && isFailure(resp) {
 		err = responseError(resp)
 	}
@@ -138,28 +143,7 @@ func (o *onceCall) attempt(ctx context.Context) (OnceAck, error) {
 	if err != nil {
 		return OnceAck{}, err
 	}
-	return OnceAck{Ack{Shard: ok.Shard, Offset: clampInt64(ok.Offset)}, ok.Duplicate}, nil
-}
-
-// publishOnce sends m on a pipelined stream, so that concurrent calls share their writes.
-func (cn *conn) publishOnce(ctx context.Context, m *wire.PublishOnce) (wire.Message, error) {
-	// This makes the server respond in the order of the requests.
-	const features = defaultFeatures | wire.FeaturePublishOnce | wire.FeaturePublishPipeline
-	call := cacheCall{
-		callClass{scope: wire.CacheScope{Namespace: m.Namespace, Cache: m.Stream}, shard: int(m.Shard.Value)},
-		wire.AppendMessage(nil, m), time.Now().Add(cn.c.cfg.RequestTimeout),
-	}
-	cn.onceLanes.calls.Add(1)
-	defer cn.onceLanes.calls.Add(-1)
-	resp, err := cn.onceLanes.roundTrip(ctx, cn, &call, features, true)
-	if ok, stored := resp.(*wire.PublishOnceOK); stored && ok.RequestID != m.RequestID {
-		return nil, fmt.Errorf("%w: a response to another request", ErrProtocol)
-	}
-	// A shutdown or a revocation ends the stream with one error for all requests, of which some may have been applied.
-	if _, rejected := errors.AsType[*Error](err); rejected && !errors.As(err, new(*notSentError)) {
-		err = &outcomeUnknownError{err}
-	}
-	return resp, err
+	return OnceAck{Ack{Shard: ok.Shard, Offset: clampInt64(ok.Results[0].Offset)}, ok.Results[0].Duplicate}, nil
 }
 
 // idWindow converts a number of milliseconds, saturating at a century.

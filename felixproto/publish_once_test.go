@@ -1,6 +1,7 @@
 package felixproto
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -15,16 +16,22 @@ func TestPublishOnceChoosesTheShardAndRejectsBadRequests(t *testing.T) {
 	r.createStream("demo", 16, true, func(t *metadata.Topic) { t.Routing = metadata.RoutingMurmur2 })
 	s := r.connect().open("admin")
 	request := func(id string, record wire.Record) *wire.PublishOnce {
-		return &wire.PublishOnce{StreamScope: scope("demo"), ID: []byte(id), Record: record.Encode(), RequestID: 1}
+		return &wire.PublishOnce{StreamScope: scope("demo"), IDs: [][]byte{[]byte(id)}, Records: [][]byte{record.Encode()}}
 	}
 	malformed, outdated, missing := request("a", wire.Record{}), request("a", wire.Record{}), request("a", wire.Record{})
-	malformed.Record = append(malformed.Record, 0)
+	malformed.Records[0] = append(malformed.Records[0], 0)
+	uneven, unrouted := request("a", wire.Record{}), request("a", wire.Record{})
+	uneven.Records = nil
+	unrouted.IDs, unrouted.Records = slices.Repeat(unrouted.IDs, 2), slices.Repeat(unrouted.Records, 2)
 	outdated.Shards, missing.Shard = wire.Some[uint32](15), wire.Some[uint32](16)
 	for text, m := range map[string]*wire.PublishOnce{
 		"but has 0":                     request("", wire.Record{}),
 		"but has 256":                   request(strings.Repeat("x", 256), wire.Record{}),
 		wire.FaultRecord.Text():         malformed,
 		wire.FaultTooManyHeaders.Text(): request("a", wire.Record{Headers: make([]wire.RecordHeader, wire.MaxHeaders)}),
+		"not be empty":                  {StreamScope: scope("demo")},
+		"one entry for each":            uneven,
+		"require a shard":               unrouted,
 		"shards were added":             outdated,
 		errNoShard.Error():              missing,
 	} {
@@ -37,7 +44,7 @@ func TestPublishOnceChoosesTheShardAndRejectsBadRequests(t *testing.T) {
 	for shard, record := range map[uint32]wire.Record{routing.Jump([]byte("a"), 16): {}, routing.Kafka(key, 16): {Key: key}} {
 		for _, duplicate := range []bool{false, true} {
 			s.send(request("a", record))
-			if got := expect[*wire.PublishOnceOK](s); *got != (wire.PublishOnceOK{RequestID: 1, Shard: shard, Duplicate: duplicate}) {
+			if got := expect[*wire.PublishOnceOK](s); got.Shard != shard || got.Results[0] != (wire.OnceResult{Duplicate: duplicate}) {
 				t.Errorf("key %q: got %+v, want shard %d", record.Key, got, shard)
 			}
 		}

@@ -1,7 +1,10 @@
 package integration
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -97,7 +100,7 @@ func TestPublishOnceRetriesAnUnknownOutcomeOnTheSameShard(t *testing.T) {
 			if m.Shard != first.Shard || m.Shards.Set || !first.Shards.Set {
 				t.Errorf("got %+v after %+v", m, first)
 			}
-			return &wire.PublishOnceOK{RequestID: m.RequestID, Offset: 7, Duplicate: true}
+			return &wire.PublishOnceOK{RequestID: m.RequestID, Results: []wire.OnceResult{{Offset: 7, Duplicate: true}}}
 		})
 		if ack, err := f.connect().PublishOnce(testContext(t), testStream, "b", client.Record{}); err != nil || ack.Offset != 7 {
 			t.Errorf("got %+v, %v", ack, err)
@@ -119,4 +122,77 @@ func TestPublishOnceStopsAfterHalfTheWindow(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestConcurrentCallsOfPublishOnceSucceedOrFailSeparately(t *testing.T) {
+	s, ctx := startServer(t), testContext(t)
+	c, stream := s.connect(), s.CreateStream("orders", 2)
+	must(t, errorOf(c.PublishOnce(ctx, stream, "taken", client.Record{Value: []byte("first")})))
+	const callers = 600
+	acks, errs := make([]client.OnceAck, callers), make([]error, callers)
+	var wg sync.WaitGroup
+	for i := range callers {
+		// Two callers share each ID. Among them are reuses, and records for which the server rejects a whole request.
+		id, r := fmt.Sprint("id", i/2), client.Record{Value: fmt.Append(nil, i/2)}
+		switch i % 100 {
+		case 10, 11:
+			id = "taken"
+		case 50, 51:
+			r.DeliverAt = time.Now().AddDate(1, 0, 0)
+		}
+		wg.Go(func() { acks[i], errs[i] = c.PublishOnce(ctx, stream, id, r) })
+	}
+	wg.Wait()
+	for i := 0; i < callers; i += 2 {
+		want := map[int]error{10: client.ErrIDReused, 50: client.ErrInvalidRequest}[i%100]
+		if !errors.Is(errs[i], want) || !errors.Is(errs[i+1], want) {
+			t.Fatalf("caller %d: got %v, want %v", i, errs[i:i+2], want)
+		}
+		if want != nil {
+			continue
+		}
+		a, b := acks[i], acks[i+1]
+		page, err := c.Read(ctx, stream, a.Shard, client.ReadOptions{From: a.Offset, To: a.Offset + 1})
+		must(t, err)
+		if a.Ack != b.Ack || a.Duplicate == b.Duplicate || string(page.Records[0].Value) != fmt.Sprint(i/2) {
+			t.Fatalf("caller %d: got %+v and %+v, with the value %s", i, a, b, page.Records[0].Value)
+		}
+	}
+}
+
+func TestPublishOnceSharesARequestButOmitsCallersThatGaveUp(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		f, ctx := newFakeServer(t, "n1"), testContext(t)
+		release, sizes := make(chan struct{}), make(chan int, 100)
+		f.onRequest = func(st *fakeStream, m wire.Message) bool {
+			once, ok := m.(*wire.PublishOnce)
+			if ok {
+				<-release
+				sizes <- len(once.IDs)
+				st.send(&wire.PublishOnceOK{RequestID: once.RequestID, Results: make([]wire.OnceResult, len(once.IDs))})
+			}
+			return ok
+		}
+		c, record := f.connect(), client.Record{Shard: new(uint32(0))}
+		var wg sync.WaitGroup
+		for range 10 {
+			wg.Go(func() { must(t, errorOf(c.PublishOnce(ctx, testStream, "waits", record))) })
+		}
+		time.Sleep(time.Second)
+		impatient, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		if _, err := c.PublishOnce(impatient, testStream, "gives up", record); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v", err)
+		}
+		close(release)
+		wg.Wait()
+		close(sizes)
+		var got []int
+		for n := range sizes {
+			got = append(got, n)
+		}
+		if slices.Sort(got); !slices.Equal(got, []int{1, 1, 1, 1, 6}) {
+			t.Errorf("got requests with %v records", got)
+		}
+	})
 }

@@ -3,6 +3,9 @@ package integration
 import (
 	"encoding/binary"
 	"fmt"
+	"runtime"
+	"strconv"
+	"sync/atomic"
 	"testing"
 
 	"github.com/felixlog/felix/client"
@@ -112,4 +115,21 @@ func BenchmarkRecordShapes(b *testing.B) {
 			}
 		})
 	}
+}
+
+// BenchmarkPublishOnce runs 50 callers that each wait for their record.
+func BenchmarkPublishOnce(b *testing.B) {
+	s := startServer(b)
+	c, stream, record := s.connect(), s.CreateStream("orders", 1), client.Record{Value: make([]byte, 256)}
+	var next atomic.Int64
+	b.SetParallelism(max(50/runtime.GOMAXPROCS(0), 1))
+	b.ReportAllocs()
+	b.ResetTimer()
+	b.RunParallel(func(pb *testing.PB) {
+		for pb.Next() {
+			if _, err := c.PublishOnce(b.Context(), stream, strconv.FormatInt(next.Add(1), 10), record); err != nil {
+				b.Error(err)
+			}
+		}
+	})
 }

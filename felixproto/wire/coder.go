@@ -488,6 +488,32 @@ func (c *coder) limitedStrings(name string, p *[]string, limit int) {
 	})
 }
 
+// limitedBytes encodes or decodes a required array of up to limit byte strings.
+func (c *coder) limitedBytes(name string, p *[][]byte, limit int) {
+	if c.encoding {
+		c.key(name)
+		size := 0
+		for _, b := range *p {
+			size += base64.StdEncoding.EncodedLen(len(b)) + len(`"",`)
+		}
+		c.dst = append(slices.Grow(c.dst, size), '[')
+		for i, b := range *p {
+			if i > 0 {
+				c.dst = append(c.dst, ',')
+			}
+			c.dst = appendBase64(c.dst, b)
+		}
+		c.dst = append(c.dst, ']')
+		return
+	}
+	c.decodeArray(name, func(v []byte) bool {
+		var b []byte
+		c.readBytes(name, v, &b)
+		*p = append(*p, b)
+		return c.fault == FaultNone && len(*p) <= limit
+	})
+}
+
 // decodeUnion decodes a tagged union written as "tag" or {"tag": value}. ok is false if the member is absent or
 // malformed; the latter also records a fault.
 func (c *coder) decodeUnion(name string) (tag string, value []byte, ok bool) {
