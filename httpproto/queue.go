@@ -30,8 +30,8 @@ import (
 const (
 	maxClaimedJobs, maxReceipts = 100, 1000
 	maxWorkerBytes              = 128
-	// maxFinishBytes limits a body with receipts. It has room for an error with a long stack trace.
-	maxFinishBytes = 1 << 20
+	// maxFinishBytes limits a body with receipts. It has room for an error that quotes a whole record.
+	maxFinishBytes = maxBatchBytes
 
 	// defaultBackoff delays the first retry on a queue without a backoff, as in the Go client's Queue.Work. It doubles
 	// with each attempt, so five attempts outlast an outage of a minute.

@@ -20,9 +20,16 @@ const (
 // idempotencyKey returns the request's key without its quotes, or "" if it has none. Some senders add the header to
 // every request, so it is ignored for a topic that cannot check IDs.
 func (c *call) idempotencyKey(t *metadata.Topic) (string, error) {
+	if c.r.Header[idempotencyHeader] == nil || broker.RequireRecordIDs(c.s.opts.Broker.Image(), t) != nil {
+		return "", nil
+	}
+	return c.parseIdempotencyKey()
+}
+
+// parseIdempotencyKey is like idempotencyKey for a topic that can check IDs.
+func (c *call) parseIdempotencyKey() (string, error) {
 	values := c.r.Header[idempotencyHeader]
-	available := len(values) > 0 && broker.RequireRecordIDs(c.s.opts.Broker.Image(), t) == nil
-	if !available {
+	if len(values) == 0 {
 		return "", nil
 	}
 	if len(values) > 1 {

@@ -120,7 +120,7 @@ func (in *inspection) inspectShard(i int) error {
 	input := recoveryInput{
 		fs: in.fs, dir: s.dir, name: s.shard.String(),
 		interval: DefaultIndexIntervalBytes, producers: DefaultMaxProducers, batches: DefaultProducerBatches,
-		idsExpired: math.MaxInt64, // a report has no record IDs
+		idLimits: idLimits{useless: math.MaxInt64}, // a report has no record IDs
 	}
 	if in.view != nil {
 		input.entry = in.view.Get(s.shard)

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
@@ -25,6 +26,11 @@ const (
 	expiryStep = 1024
 	// indexShrinkFactor is how many times larger than necessary the index may be. A Go map never shrinks.
 	indexShrinkFactor = 16
+
+	// A follower or a standby can receive an ID before it learns that the window was raised for it. It therefore keeps up
+	// to maxSpareIDs beyond the window, until they are spareTime old.
+	spareTime   = 2 * time.Minute
+	maxSpareIDs = 1 << 16
 )
 
 // The producer epochs that mark the batch of a record with an ID. Native producers have epoch 0. See FORMAT.md.
@@ -106,8 +112,16 @@ type recordIDList struct {
 	chunks [][]recordIDEntry // all but the last are full
 	head   int               // index of the first entry in chunks[0]
 	n      int
-	// expired is the latest time of a write whose ID is no longer remembered. The list may still hold such entries.
+	idLimits
+}
+
+// idLimits selects the entries of a table. The times are those of writes.
+type idLimits struct {
+	// expired is the latest time whose IDs are no longer remembered. The list may still hold such entries.
 	expired int64
+	// useless is the latest time whose IDs are not even kept as spares. It is not after expired.
+	useless    int64
+	maxEntries int // 0 for a table that only serves an inspection
 }
 
 func (l *recordIDList) at(i int) *recordIDEntry {
@@ -140,11 +154,11 @@ func (l *recordIDList) clone() recordIDList {
 	return c
 }
 
-// below yields the remembered entries whose offsets precede end.
+// below yields the remembered and spare entries whose offsets precede end.
 func (l *recordIDList) below(end ids.Offset) iter.Seq[*recordIDEntry] {
 	return func(yield func(*recordIDEntry) bool) {
 		for i := range l.n {
-			if e := l.at(i); e.offset < end && e.written > l.expired && !yield(e) {
+			if e := l.at(i); e.offset < end && e.written > l.useless && !yield(e) {
 				return
 			}
 		}
@@ -193,10 +207,15 @@ func (t *recordIDTable) apply(h *recordbatch.Header, now int64) {
 	})
 }
 
-// add ignores an expired entry, so that copying or replaying a long log needs only the memory for one window.
+// add ignores a useless entry, so that copying or replaying a long log needs only the memory for one window.
 func (t *recordIDTable) add(e recordIDEntry) {
-	if e.written <= t.expired {
+	if e.written <= t.useless {
 		return
+	}
+	// The leader that accepted e had room for it, so the oldest entry had expired there, under a shorter window.
+	if t.maxEntries > 0 && t.n >= t.maxEntries {
+		t.removeFirst()
+		t.memory.Release(recordIDMemoryBytes)
 	}
 	if t.index == nil {
 		t.index = map[[8]byte]uint32{}
@@ -207,16 +226,27 @@ func (t *recordIDTable) add(e recordIDEntry) {
 	t.memory.Charge(recordIDMemoryBytes)
 }
 
+func (t *recordIDTable) removeFirst() {
+	// The ID may have been stored again since it expired, and the index then refers to that entry.
+	if key := indexKey(t.at(0).Hash); t.index[key] == t.first {
+		delete(t.index, key)
+	}
+	t.pop()
+	t.first++
+}
+
 // removeExpired removes up to limit entries, and reports whether it removed that many.
 func (t *recordIDTable) removeExpired(limit int) (more bool) {
+	spares := min(maxSpareIDs, t.maxEntries/2)
+	if t.memory.Low() { // spares must not cause the rejection of a new ID
+		spares = 0
+	}
 	removed := 0
-	for ; removed < limit && t.n > 0 && t.at(0).written <= t.expired; removed++ {
-		// The ID may have been stored again since it expired, and the index then refers to that entry.
-		if key := indexKey(t.at(0).Hash); t.index[key] == t.first {
-			delete(t.index, key)
+	for ; removed < limit && t.n > 0; removed++ {
+		if written := t.at(0).written; written > t.expired || written > t.useless && t.n <= spares {
+			break
 		}
-		t.pop()
-		t.first++
+		t.removeFirst()
 	}
 	t.memory.Release(int64(removed) * recordIDMemoryBytes)
 	switch {
@@ -239,18 +269,19 @@ func (t *producerTable) setRecordIDMemory(memory *budget.Budget) {
 	}
 }
 
-// idsExpiredLocked returns the current value for recordIDList.expired.
-func (l *Log) idsExpiredLocked() int64 {
-	if l.cfg.IDWindow <= 0 {
-		return math.MaxInt64
+// idLimitsLocked returns the limits at the current time.
+func (l *Log) idLimitsLocked() idLimits {
+	now, expired := l.shared.nowMs(), int64(math.MaxInt64)
+	if l.cfg.IDWindow > 0 {
+		expired = now - l.cfg.IDWindow.Milliseconds()
 	}
-	return l.shared.nowMs() - l.cfg.IDWindow.Milliseconds()
+	return idLimits{expired, min(expired, now-spareTime.Milliseconds()), l.shared.maxRecordIDs}
 }
 
 // expireRecordIDsLocked performs one step of the expiry, and reports whether another one is needed.
 func (l *Log) expireRecordIDsLocked() (more bool) {
 	t := &l.producers.recordIDs
-	t.expired = l.idsExpiredLocked()
+	t.idLimits = l.idLimitsLocked()
 	more = t.removeExpired(expiryStep)
 	l.recordIDs.Store(int32(t.n))
 	return more

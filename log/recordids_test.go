@@ -429,3 +429,62 @@ func BenchmarkMillionRecordIDs(b *testing.B) {
 		})
 	}
 }
+
+func TestFollowerKeepsTheIDsThatArriveBeforeItLearnsOfALongerWindow(t *testing.T) {
+	for _, window := range []time.Duration{0, time.Second} {
+		e, leader := newIDLog(t)
+		e.expectWrite(leader, idRecord{id: "a", value: "v"}, 0, false)
+		e.now = e.now.Add(time.Minute)
+		e.expectWrite(leader, idRecord{id: "b", value: "v"}, 1, false)
+		raised := e.config
+		e.config.IDWindow = window
+		other, follower := e.copyLog(leader)
+		testutil.Must(t, follower.Close(true))
+		follower = other.open()
+		_, err := follower.Maintain(t.Context())
+		testutil.Must(t, err)
+		follower.SetConfig(raised)
+		other.expectWrite(follower, idRecord{id: "a", value: "v"}, 0, true)
+		other.expectWrite(follower, idRecord{id: "b", value: "v"}, 1, true)
+	}
+}
+
+func TestSpareIDsAreNoRepeatsAndMakeRoomForNewOnes(t *testing.T) {
+	for _, limit := range []func(*Shared){
+		func(s *Shared) { s.maxRecordIDs = 100 }, func(s *Shared) { s.Memory = budget.NewNode(100_000) },
+	} {
+		e := newEnv(t, vfstest.NewMem(), withShared(limit), withConfig(func(c *Config) { c.IDWindow = time.Millisecond }))
+		l := e.open()
+		for i := range ids.Offset(2000) {
+			e.now = e.now.Add(time.Millisecond)
+			e.expectWrite(l, idRecord{id: fmt.Sprint(i / 2), value: "v"}, i, false)
+		}
+		e.now = e.now.Add(spareTime)
+		_, err := l.Maintain(t.Context())
+		if err != nil || l.RecordIDs() != 0 {
+			t.Errorf("%d IDs remain: %v", l.RecordIDs(), err)
+		}
+	}
+}
+
+func TestReplayUnderALongerWindowKeepsOnlyTheNewestIDs(t *testing.T) {
+	memory := budget.NewNode(1 << 30)
+	e, l := newIDLog(t, withShared(func(s *Shared) { s.maxRecordIDs, s.Memory = 10, memory }))
+	for i := range ids.Offset(30) {
+		e.now = e.now.Add(20 * time.Minute)
+		e.expectWrite(l, idRecord{id: fmt.Sprint(i), value: "v"}, i, false)
+	}
+	other := newEnv(t, vfstest.NewMem(), withShared(func(s *Shared) { s.maxRecordIDs, s.Memory = 10, memory }),
+		withConfig(func(c *Config) { c.IDWindow = 24 * time.Hour }))
+	other.now = e.now
+	follower := other.open()
+	transfer, err := l.ReadTransfer(0, 1<<20)
+	testutil.Must(t, err)
+	testutil.Must(t, follower.AppendTransfer(&transfer))
+	transfer.Release()
+	testutil.Must(t, l.Close(true))
+	if used := memory.Share(budget.RecordIDs).Used(); follower.RecordIDs() != 10 || used != 10*recordIDMemoryBytes {
+		t.Errorf("got %d IDs in %d bytes", follower.RecordIDs(), used)
+	}
+	other.expectWrite(follower, idRecord{id: "20", value: "v"}, 20, true)
+}

@@ -24,13 +24,13 @@ type recoveryInput struct {
 	producers         int   // limits of the producer table
 	batches           int
 	now               int64 // Unix milliseconds; used as the last write time of replayed producers
-	idsExpired        int64 // see recordIDList.expired
+	idLimits          idLimits
 }
 
 // newProducers returns an empty table to recover into.
 func (in *recoveryInput) newProducers() *producerTable {
 	t := newProducerTable(in.producers, in.batches)
-	t.recordIDs.expired = in.idsExpired
+	t.recordIDs.idLimits = in.idLimits
 	return t
 }
 

@@ -17,7 +17,7 @@ func (l *Log) recoveryInput() recoveryInput {
 	return recoveryInput{
 		fs: s.FS, dir: l.dir, name: l.name, entry: s.Journal.Get(l.shard), verifyAll: s.VerifyAllOnOpen,
 		interval: int64(l.cfg.IndexIntervalBytes), producers: s.MaxProducers,
-		batches: s.ProducerBatches, now: s.stampMs(), idsExpired: l.idsExpiredLocked(),
+		batches: s.ProducerBatches, now: s.stampMs(), idLimits: l.idLimitsLocked(),
 	}
 }
 

@@ -82,7 +82,7 @@ func (l *Log) PreserveAndReset(st StartState) error { return l.reset(st, true) }
 
 func (l *Log) reset(st StartState, preserve bool) error {
 	producers := newProducerTable(l.shared.MaxProducers, l.shared.ProducerBatches)
-	producers.recordIDs.expired = math.MaxInt64 // this table only validates the snapshot
+	producers.recordIDs.useless = math.MaxInt64 // this table only validates the snapshot
 	off, err := producers.loadSnapshot(st.Producers)
 	if errors.Is(err, ErrLaterFormat) {
 		return errcode.Newf(errcode.InvalidRequest, "log: start state for offset %d: %w", st.Base, err)

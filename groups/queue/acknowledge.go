@@ -159,10 +159,10 @@ func (q Queue) acknowledgeJob(j *job, a jobAck) {
 		}
 		q.s.metrics.acked.Inc()
 	case AckRelease:
+		g.noteFailure(a, j.attempts, j.worker)
 		// A ready job's failure has been handled. A repeated nack must not delay it again.
 		if j.state != ready {
 			j.nacked = true
-			g.noteFailure(a, j.attempts, j.worker)
 			g.fail(j, a.duration)
 		}
 	case AckReject:
@@ -183,6 +183,8 @@ func (q Queue) acknowledgeWaiting(g *group, w waitingJob, a jobAck) {
 	case AckAccept:
 		g.removeWaiting(a.offset)
 		q.s.metrics.acked.Inc()
+	case AckRelease:
+		g.noteFailure(a, w.attempts, "")
 	case AckReject:
 		g.noteFailure(a, w.attempts, "")
 		g.addDeadLetter(a.offset, w.attempts, Rejected)

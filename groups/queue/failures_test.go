@@ -64,9 +64,12 @@ func TestJobKeepsItsLatestErrorThroughRetriesRestartsAndARedrive(t *testing.T) {
 func TestOperatorsErrorIsNotAttributedToTheWorker(t *testing.T) {
 	run(t, Options{}, 2, func(_ context.Context, h *harness) {
 		h.wantPoll(named("w", 2), "0/1 1/1")
-		h.ok(h.report(AckReject, 0, 0, "stuck"), h.report(AckRelease, 1, 1, "busy"), h.report(AckReject, 1, 0, "obsolete"))
+		h.ok(h.report(AckReject, 0, 0, "stuck"), h.report(AckRelease, 1, 1, "busy"))
 		h.equal(h.job(0).Failure, Failure{"stuck", "", 1, time.Now().UnixMilli()})
-		h.equal(h.job(1).Failure, Failure{"obsolete", "", 1, time.Now().UnixMilli()})
+		for _, ackType := range []int8{AckRelease, AckReject} { // the job is waiting
+			h.ok(h.report(ackType, 1, 0, fmt.Sprint(ackType)))
+			h.equal(h.job(1).Failure, Failure{fmt.Sprint(ackType), "", 1, time.Now().UnixMilli()})
+		}
 	})
 }
 

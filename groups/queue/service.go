@@ -195,6 +195,7 @@ func (s *Service) Run(ctx context.Context) {
 	}
 	workers.Go(func() { await.Every(ctx, warningLogInterval, func() { s.logWarnings(ctx) }) })
 	workers.Go(func() { await.Every(ctx, maintenanceInterval, func() { s.extendGroups(ctx) }) })
+	workers.Go(func() { await.Every(ctx, compactionCheckInterval, func() { s.dropCompactedFailures(ctx) }) })
 	await.Every(ctx, maintenanceInterval, func() {
 		s.shards.EachLoaded((*machine).maintain)
 		s.workerLocks.sweep(s.opts.Now())

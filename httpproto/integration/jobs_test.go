@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/client"
@@ -132,7 +133,7 @@ func TestWorkReportsTheErrorsOfItsHandler(t *testing.T) {
 	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
 		const jobs = 300 // their texts need more than one batch, and more than one page
 		c.createTopic("jobs", 1)
-		c.addJobs(jobs, "job")
+		c.addJobs(jobs+1, "job")
 		q, padding := c.native().Queue(jobsStream, "q"), strings.Repeat("é", 5000)
 		ctx, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
@@ -140,6 +141,8 @@ func TestWorkReportsTheErrorsOfItsHandler(t *testing.T) {
 		c.must(q.Work(ctx, o, func(_ context.Context, j client.Job) error {
 			if j.Offset == 0 {
 				return errors.New("try later")
+			} else if j.Offset == jobs {
+				return (*client.Error)(nil)
 			}
 			return fmt.Errorf("job %d %s: %w", j.Offset, padding, client.ErrDeadLetter)
 		}))
@@ -187,5 +190,30 @@ func TestJobListSkipsAbortedRecordsAndPagesThroughLargeOnes(t *testing.T) {
 		c.via[0].Expect(200, `"finished"`, listJobs+"/0/0", "")
 		c.via[0].Expect(200, large, listJobs+"/0/3", "")
 		c.via[0].Expect(404, "open transaction", listJobs+"/0/7", "")
+	})
+}
+
+func TestErrorIsDeletedWhenCompactionRemovesItsRecord(t *testing.T) {
+	testutil.SlowWithRace(t)
+	testHTTP(t, 1, func(_ *testing.T, c *httpCluster) {
+		configs := map[string]*string{
+			"cleanup.policy": new("compact"), "segment.ms": new("1000"), "min.cleanable.dirty.ratio": new("0"),
+		}
+		_, err := kadm.NewClient(c.kafka()).CreateTopic(c.t.Context(), 1, -1, configs, "jobs")
+		c.must(err)
+		via := c.via[0]
+		via.Expect(200, "", "POST /topics/jobs/records?key=alone", "v")
+		via.Expect(200, "", "POST /topics/jobs/batch", `{"records":[{"key":"kept","value":"v"},{"key":"shared","value":"v"}]}`)
+		for i, job := range via.Expect(200, "", jobsQueue+"claim", `{"count":3}`).Records() {
+			via.Expect(200, "", jobsQueue+"reject", fmt.Sprintf(`%s,"error":"secret %d"}`, receipts(job), i))
+		}
+		for _, key := range []string{"alone", "shared", "other"} {
+			time.Sleep(time.Minute)
+			via.Expect(200, "", "POST /topics/jobs/records?key="+key, "newer")
+		}
+		time.Sleep(10 * time.Minute)
+		via.Expect(200, `"reason":"rejected","partition":0,"offset":0,"error":"the record was deleted"`, listJobs+"/0/0", "")
+		via.Expect(200, "secret 1", listJobs+"/0/1", "")
+		via.Expect(200, `"reason":"rejected","partition":0,"offset":2,"error":"the record was deleted"`, listJobs+"/0/2", "")
 	})
 }

@@ -131,6 +131,8 @@ func TestBadIDsAreRejectedAndStoreNothing(t *testing.T) {
 			via.Expect(400, "1 to 255 bytes", writeBatch, `{"records":[{}]}`, withID(id))
 			via.Expect(400, "1 to 255 bytes", "POST /topics/t", `{"records":[{}]}`, withID(id), confluentJSON)
 		}
+		via.Expect(400, "1 to 255 bytes", "POST /topics/new/records", "v", withID(""))
+		via.Expect(404, "", "GET /topics/new/partitions", "")
 		via.Expect(400, "repeated", writeOne, "v", withID("a"), withID("b"))
 		via.Expect(400, "record 1: a record's ID", writeBatch, `{"records":[{"id":"a"},{"id":""}]}`)
 		via.Expect(400, "1 to 255 bytes", writeBatch, `{"records":[{"id":"`+longest+`x"}]}`)

@@ -18,14 +18,7 @@ func ErrorText(err error) string {
 
 // EscapeUnprintable escapes control characters and invalid UTF-8 so that s is safe to print to a terminal.
 func EscapeUnprintable(s string) string {
-	clean := true
-	for _, r := range s {
-		if r == utf8.RuneError || !unicode.IsPrint(r) {
-			clean = false
-			break
-		}
-	}
-	if clean {
+	if utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) {
 		return s
 	}
 	quoted := strconv.Quote(s)

@@ -47,7 +47,8 @@ func TestRecordWithAnIDIsWrittenOnce(t *testing.T) {
 	run := runner(t, newServer(t).configFlag())
 	run(cli.ExitOK, "topic create -p 1 charges")
 	run(cli.ExitOK, "pub charges 4200 --key c1 --id invoice-17", "offset 0")
-	run(cli.ExitOK, "produce charges 4200 --key c1 --id invoice-17", "offset 0", "already stored")
+	run(cli.ExitOK, "produce charges 4200 --key c1 --id invoice-17", "offset 0", "wrote nothing")
+	run(cli.ExitOK, "pub charges 4200 --key c1 --id invoice-17 -o json", `"duplicate": true`, `"published": 0`)
 	run(cli.ExitRejected, "pub charges 4201 --key c1 --id invoice-17", "another value")
 	for flags, want := range map[string]string{
 		"v --id=": "1 to 255 bytes", "v --id " + strings.Repeat("x", 256): "1 to 255 bytes",

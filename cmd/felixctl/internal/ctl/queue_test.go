@@ -445,7 +445,7 @@ func TestJobsShowTheirStateAndErrorAsText(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", queue("dead-letters"), `attempt 1: no such\u202euser`)
 	expectRun(t, cli.ExitOK, "", queue("jobs", "0:1", "0:2"), "0:1  dead", "second", "0:2  finished")
 	expectRun(t, cli.ExitOK, "", queue("jobs", "0:0", "-o", "json"), `"last_failure"`, `"due_ms"`, `"first"`)
-	expectRun(t, cli.ExitRejected, "", queue("jobs", "0:3"), "no job has this offset yet")
+	expectRun(t, cli.ExitRejected, "", queue("jobs", "0:3", "0:2"), "no job has this offset yet", "0:2  finished")
 	expectRun(t, cli.ExitRejected, "", queue("jobs", "--state=failed"), "must be ready, waiting")
 	expectRun(t, cli.ExitUsage, "", queue("jobs", "0:0", "--state=ready"))
 }

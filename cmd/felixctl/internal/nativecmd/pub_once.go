@@ -10,8 +10,6 @@ import (
 // writeOnce sends the only record of a command with --id, and waits for its outcome.
 func (w *publisher) writeOnce(ctx context.Context, r client.Record, line recordio.Line) {
 	ack, err := w.PublishOnce(ctx, w.stream, w.id, r)
-	if ack.Duplicate {
-		w.app.Warnf("a record with this key and ID is already stored, so it was not written again")
-	}
+	w.acks.Duplicate.Store(ack.Duplicate)
 	w.acks.Complete(int32(ack.Shard), ack.Offset, line.Wrap(w.wrap(ctx, err)))
 }

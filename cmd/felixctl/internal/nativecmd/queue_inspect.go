@@ -123,16 +123,15 @@ dead or finished. The table shortens keys and values; -o json has them whole.`,
 		if len(named) == 0 {
 			return a.listJobs(ctx, q, &l, client.JobState(state), cmp.Or(limit, math.MaxInt))
 		}
+		var failed error // does not hide the other jobs
 		for _, j := range named {
-			info, err := q.Job(ctx, j.Shard, j.Offset)
-			if err != nil {
-				return q.conn.wrapQueueError(ctx, q.name+", job "+rowOf(j).id(), err)
-			}
-			if err := l.add(info); err != nil {
+			if info, err := q.Job(ctx, j.Shard, j.Offset); err != nil {
+				failed = cmp.Or(failed, q.conn.wrapQueueError(ctx, q.name+", job "+rowOf(j).id(), err))
+			} else if err := l.add(info); err != nil {
 				return err
 			}
 		}
-		return l.Finish()
+		return cmp.Or(l.Finish(), failed)
 	})
 }
 

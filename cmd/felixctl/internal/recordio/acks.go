@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/felixlog/felix/internal/pace"
@@ -12,6 +13,9 @@ import (
 
 // AckTracker counts the sent, acknowledged and failed records of produce or pub. It is safe for concurrent use.
 type AckTracker struct {
+	// Duplicate means that the only record was already stored under its ID.
+	Duplicate atomic.Bool
+
 	Topic  string
 	NoAcks bool // acknowledgements are disabled, so offsets are unknown
 	// Ordered means that the offsets of a partition are reported in rising order, unless the log has lost records.

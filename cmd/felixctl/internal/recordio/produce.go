@@ -317,6 +317,9 @@ func (w *producer) report(failure error) error {
 			"topic": w.acks.Topic, "published": n, "unacknowledged": pending, "offsets": ranges,
 			"without_offset": noOffset,
 		}
+		if w.acks.Duplicate.Load() {
+			out["published"], out["duplicate"] = 0, true
+		}
 		if noOffset > 0 {
 			out["without_offset_reason"] = reason
 		}
@@ -331,6 +334,9 @@ func (w *producer) report(failure error) error {
 	}
 	lines := fmt.Sprintf("wrote %s to %s%s\n", units.CountNoun(n, "record"), cli.EscapeUnprintable(w.acks.Topic),
 		rest)
+	if w.acks.Duplicate.Load() {
+		lines = "wrote nothing, because a record with this key and ID is already stored\n"
+	}
 	for _, s := range ranges {
 		switch {
 		case s.First == nil:
