@@ -66,7 +66,7 @@ func cacheRequest(
 	owner, call.shard = cache.ownerOf(ctx, to)
 	first := errNotOpen
 	if cn := c.openConnection(owner); cn != nil {
-		a, first = expect[*wire.CacheResult](cn.forCacheCalls(ctx).cacheRoundTrip(ctx, &call, false))
+		a, first = expect[*wire.CacheResult](cn.forShortCalls(ctx).cacheRoundTrip(ctx, &call, false))
 		if first == nil {
 			// Only this case reuses the buffer. After a failed attempt, a pipeline may still be reading it.
 			if cap(frame) < pipelineWriteBytes {
@@ -89,7 +89,7 @@ func cacheRequest(
 		if err == nil {
 			paused, _ := c.clock.Paused() // lookups count as little as they do for ctx
 			call.deadline = deadline.Add(min(paused-pausedBefore, stall.MaxPause))
-			a, err = expect[*wire.CacheResult](cn.forCacheCalls(ctx).cacheRoundTrip(ctx, &call, true))
+			a, err = expect[*wire.CacheResult](cn.forShortCalls(ctx).cacheRoundTrip(ctx, &call, true))
 		}
 		return err
 	})

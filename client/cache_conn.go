@@ -8,11 +8,11 @@ import (
 // cacheRedialInterval is the minimum time between two attempts to move a connection's cache calls to TCP.
 const cacheRedialInterval = 30 * time.Second
 
-// forCacheCalls returns the connection that carries cache calls to the server of the request connection cn. With
+// forShortCalls returns the connection for cache calls and PublishOnce to the server of the request connection cn. With
 // TransportAuto it is a separate TCP connection, which has a much shorter round trip, or cn while that is unavailable.
 //
 // Servers are selected by their request connections alone, so a blocked TCP port cannot make one appear to be down.
-func (cn *conn) forCacheCalls(ctx context.Context) *conn {
+func (cn *conn) forShortCalls(ctx context.Context) *conn {
 	if cn.tcp || cn.c.cfg.Transport != TransportAuto {
 		return cn
 	}

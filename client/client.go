@@ -100,7 +100,7 @@ type connRole uint8
 const (
 	roleRequests connRole = iota
 	roleEvents
-	roleCache // see conn.forCacheCalls
+	roleCache // see conn.forShortCalls
 )
 
 // slotKey identifies a slot in the connection pool.
