@@ -31,6 +31,9 @@ const (
 	// to maxSpareIDs beyond the window, until they are spareTime old.
 	spareTime   = 2 * time.Minute
 	maxSpareIDs = 1 << 16
+	// Once more than this part of the account is used, a log keeps only minSpareIDs.
+	spareMemoryDivisor = 8
+	minSpareIDs        = 1 << 10
 )
 
 // The producer epochs that mark the batch of a record with an ID. Native producers have epoch 0. See FORMAT.md.
@@ -235,13 +238,22 @@ func (t *recordIDTable) removeFirst() {
 	t.first++
 }
 
+// maxSpares returns the size up to which the table keeps spare IDs. An idle log checks that only now and then, so all
+// spares together must leave most of the account to the new IDs of other logs.
+func (t *recordIDTable) maxSpares() int {
+	spares := min(maxSpareIDs, t.maxEntries/2)
+	switch {
+	case t.memory.Low():
+		return 0
+	case t.memory != nil && t.memory.Used() > t.memory.Limit()/spareMemoryDivisor:
+		return min(spares, minSpareIDs)
+	}
+	return spares
+}
+
 // removeExpired removes up to limit entries, and reports whether it removed that many.
 func (t *recordIDTable) removeExpired(limit int) (more bool) {
-	spares := min(maxSpareIDs, t.maxEntries/2)
-	if t.memory.Low() { // spares must not cause the rejection of a new ID
-		spares = 0
-	}
-	removed := 0
+	spares, removed := t.maxSpares(), 0
 	for ; removed < limit && t.n > 0; removed++ {
 		if written := t.at(0).written; written > t.expired || written > t.useless && t.n <= spares {
 			break

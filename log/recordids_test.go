@@ -488,3 +488,17 @@ func TestReplayUnderALongerWindowKeepsOnlyTheNewestIDs(t *testing.T) {
 	}
 	other.expectWrite(follower, idRecord{id: "20", value: "v"}, 20, true)
 }
+
+func TestSpareIDsLeaveMostOfTheAccountToOtherLogs(t *testing.T) {
+	memory := budget.NewNode(16 << 20)
+	e := newEnv(t, vfstest.NewMem(), withShared(func(s *Shared) { s.Memory = memory }),
+		withConfig(func(c *Config) { c.IDWindow = time.Millisecond }))
+	l, share := e.open(), memory.Share(budget.RecordIDs)
+	for i := range ids.Offset(share.Limit() / recordIDMemoryBytes / 3) {
+		e.now = e.now.Add(time.Millisecond)
+		e.expectWrite(l, idRecord{id: fmt.Sprint(i), value: "v"}, i, false)
+	}
+	if share.Used() > share.Limit()/4 || l.RecordIDs() < minSpareIDs {
+		t.Errorf("%d IDs use %d of %d bytes", l.RecordIDs(), share.Used(), share.Limit())
+	}
+}
