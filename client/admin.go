@@ -414,7 +414,8 @@ func (a *Admin) send(ctx context.Context, base, token string, call apiCall) erro
 	}
 	resp, err := a.cfg.HTTPClient.Do(req)
 	if err != nil {
-		return markOutcomeUnknown(&ConnectionError{Addr: base, Err: err}, call.method == http.MethodGet || connecting.Load())
+		harmless := call.method == http.MethodGet || connecting.Load()
+		return markOutcomeUnknown(ctx, &ConnectionError{Addr: base, Err: err}, harmless)
 	}
 	defer func() { _ = resp.Body.Close() }()
 	return call.decode(ctx, resp)

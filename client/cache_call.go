@@ -171,7 +171,7 @@ func (cn *conn) soloRoundTrip(ctx context.Context, call *cacheCall, mayOpen bool
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		err = rs.timeoutError(call)
 	}
-	return nil, markOutcomeUnknown(err, call.isRead)
+	return nil, markOutcomeUnknown(ctx, err, call.isRead)
 }
 
 // deadlineOf returns the deadline of call, which the progress of a large frame on the stream extends.

@@ -198,7 +198,8 @@ func (p *pipeline) roundTrip(ctx context.Context, call *cacheCall) (wire.Message
 	if m != nil {
 		return m, nil
 	}
-	return nil, markOutcomeUnknown(cmp.Or(context.Cause(ctx), context.Cause(p.ctx), p.rs.timeoutError(call)), call.isRead)
+	err := cmp.Or(context.Cause(ctx), context.Cause(p.ctx), p.rs.timeoutError(call))
+	return nil, markOutcomeUnknown(ctx, err, call.isRead)
 }
 
 // extend restarts the timer of w, and reports whether it has, if the stream is still transferring the frame of call or

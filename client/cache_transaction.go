@@ -141,7 +141,7 @@ func (c *Cache) Transact(ctx context.Context, ops ...CacheOp) (TransactResult, e
 		return TransactResult{Failed: int(res.FailedStep)}, nil
 	case !res.Applied || len(res.Steps) != len(ops):
 		err = fmt.Errorf("%w: the result does not match the transaction", ErrProtocol)
-		return TransactResult{}, markOutcomeUnknown(err, isRead)
+		return TransactResult{}, markOutcomeUnknown(ctx, err, isRead)
 	}
 	entries := make([]CacheEntry, len(ops))
 	for i := range ops {

@@ -49,7 +49,8 @@ func (c *Client) PublishOnce(ctx context.Context, s Stream, id string, r Record)
 		StreamScope: c.scope(s), IDs: [][]byte{[]byte(id)}, Records: [][]byte{record}, RequestID: c.requestID(),
 	}
 	ack, err := call.run(ctx)
-	if err != nil && call.uncertain && !errors.Is(err, ErrOutcomeUnknown) && !errors.Is(err, ErrIDReused) {
+	reused := errors.Is(err, ErrIDReused) && ctx.Err() == nil // otherwise it may be only the cause of ctx
+	if err != nil && call.uncertain && !errors.Is(err, ErrOutcomeUnknown) && !reused {
 		err = &outcomeUnknownError{err} // the last attempt was rejected, but an earlier one may have succeeded
 	}
 	return ack, c.streamAccess(permissionPublish, s).explain(err)

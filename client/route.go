@@ -296,7 +296,7 @@ func (c *Client) requestOnce(
 		}
 		resp, err := cn.roundTrip(ctx, m)
 		if err != nil {
-			return nil, markOutcomeUnknown(err, idempotent || errors.As(err, new(*notSentError)))
+			return nil, markOutcomeUnknown(ctx, err, idempotent || errors.As(err, new(*notSentError)))
 		}
 		redirect, ok := resp.(*wire.NotLeader)
 		if !ok {
@@ -314,9 +314,10 @@ func (c *Client) requestOnce(
 }
 
 // markOutcomeUnknown makes the transport error of a non-idempotent request match ErrOutcomeUnknown.
-func markOutcomeUnknown(err error, idempotent bool) error {
-	var rejection *Error
-	if idempotent || errors.As(err, &rejection) {
+func markOutcomeUnknown(ctx context.Context, err error, idempotent bool) error {
+	// The cause of ctx can be the rejection of another request, as in an errgroup. It says nothing about this one.
+	_, rejected := errors.AsType[*Error](err)
+	if idempotent || rejected && !errors.Is(err, context.Cause(ctx)) {
 		return err
 	}
 	return &outcomeUnknownError{err}

@@ -20,7 +20,8 @@ const (
 // idempotencyKey returns the request's key without its quotes, or "" if it has none. Some senders add the header to
 // every request, so it is ignored for a topic that cannot check IDs.
 func (c *call) idempotencyKey(t *metadata.Topic) (string, error) {
-	if c.r.Header[idempotencyHeader] == nil || broker.RequireRecordIDs(c.s.opts.Broker.Image(), t) != nil {
+	available := c.r.Header[idempotencyHeader] != nil && broker.RequireRecordIDs(c.s.opts.Broker.Image(), t) == nil
+	if !available {
 		return "", nil
 	}
 	return c.parseIdempotencyKey()

@@ -196,3 +196,27 @@ func TestPublishOnceSharesARequestButOmitsCallersThatGaveUp(t *testing.T) {
 		}
 	})
 }
+
+func TestPublishOnceDoesNotTakeTheCauseOfItsContextForARejection(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		f := newFakeServer(t, "n1")
+		f.onRequest = func(_ *fakeStream, m wire.Message) bool {
+			_, unanswered := m.(*wire.PublishOnce)
+			return unanswered
+		}
+		c := f.connect()
+		ctx, cancel := context.WithCancelCause(testContext(t))
+		var wg sync.WaitGroup
+		for range 10 { // some have a request of their own, and the others wait to share one
+			wg.Go(func() {
+				_, err := c.PublishOnce(ctx, testStream, "a", client.Record{Shard: new(uint32(0))})
+				if !errors.Is(err, client.ErrOutcomeUnknown) {
+					t.Errorf("got %v", err)
+				}
+			})
+		}
+		time.Sleep(time.Second)
+		cancel(client.ErrInvalidRequest)
+		wg.Wait()
+	})
+}

@@ -139,9 +139,10 @@ func TestWorkReportsTheErrorsOfItsHandler(t *testing.T) {
 		defer stop()
 		o := client.WorkOptions{Concurrency: jobs, Consumer: "mailer", OnError: func(error) {}}
 		c.must(q.Work(ctx, o, func(_ context.Context, j client.Job) error {
-			if j.Offset == 0 {
+			switch j.Offset {
+			case 0:
 				return errors.New("try later")
-			} else if j.Offset == jobs {
+			case jobs:
 				return (*client.Error)(nil)
 			}
 			return fmt.Errorf("job %d %s: %w", j.Offset, padding, client.ErrDeadLetter)
