@@ -20,28 +20,28 @@ type Action struct {
 	// NoListener means that the command can act only through the control API, as whoever that knows.
 	NoListener bool
 	rejection  error // of a preview that was not served
-	// Unavailable is why a configured control API has not served the preview. It is nil if the API has denied it to the
-	// user of the listener, which then denies the action too.
+	// Unavailable is why a configured control API has not served the preview.
 	Unavailable error
 }
 
 // NewAction returns the action at path. control may be nil.
 func (a *App) NewAction(control *ControlClient, path func(*ControlClient) string) *Action {
-	action := &Action{app: a, control: control}
+	action := &Action{app: a, control: control, rejection: a.controlProblem, Unavailable: a.controlProblem}
 	if control != nil {
 		action.path = path(control)
 	}
 	return action
 }
 
-// WithActionClient calls work with a client for the control API, which is nil if the settings lead to none.
+// WithActionClient calls work with a client for the control API, which is nil if the settings lead to none, or
+// are faulty. The actions that work creates then know the reason.
 func (a *App) WithActionClient(work func(*ControlClient) error) error {
 	if a.Control == nil {
 		return work(nil)
 	}
 	c, err := a.Control.NewControlClient()
-	if err != nil {
-		return err
+	if a.controlProblem = err; err != nil {
+		return work(nil)
 	}
 	defer c.Close()
 	return work(c)
@@ -93,8 +93,8 @@ func (x *Action) Preview(ctx context.Context, req, out any) (served bool, _ erro
 		return true, err
 	case !responded:
 		x.Unavailable = err
-	case e.Status == http.StatusForbidden && (x.NoListener || x.app.HasCredential(auth.AudienceBroker)):
-		// The listener requires the same permission of the same user, and gives its usual error.
+	case e.Status == http.StatusForbidden && x.NoListener:
+		// The action is denied too. With a listener, the user may have a token that allows more.
 	case e.Message == apitypes.NoRouteMessage:
 		err = RejectedErrorf("the server has yet to be upgraded")
 		x.Unavailable = err

@@ -43,6 +43,8 @@ type App struct {
 
 	// Clock measures --timeout for the Kafka listener. It stops while a lookup or a transfer is making progress.
 	Clock pace.Clock
+
+	controlProblem error // see WithActionClient
 }
 
 // WithKafkaTimeout returns a context that expires after --timeout without progress on the Kafka connections.

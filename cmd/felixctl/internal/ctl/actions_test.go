@@ -160,11 +160,17 @@ func TestCommandAsksAboutJobsIfItsControlTokenGetsNoPreview(t *testing.T) {
 	testutil.Must(t, err)
 	signed := string(own[:bytes.LastIndexByte(own, '.')])
 	other := mintToken(t, s.devDir(), nil, "stream.manage:stream:default/default/t")
-	for _, token := range []string{other, signed + other[strings.LastIndexByte(other, '.'):]} {
+	claims, err := auth.ParseUnverified(strings.TrimSpace(string(own)))
+	testutil.Must(t, err)
+	narrower := mintToken(t, s.devDir(), func(c *auth.Claims) { c.Principal = claims.Principal },
+		"stream.subscribe:stream:default/default/t")
+	for _, token := range []string{other, narrower, signed + other[strings.LastIndexByte(other, '.'):]} {
 		testutil.Must(t, os.WriteFile(string(path), []byte(token), 0o600))
 		for _, line := range []string{"topic set t -c retention.ms=1000", "topic trim t --before end", "topic delete t"} {
 			run(cli.ExitUsage, line, "unknown number of unfinished jobs")
 		}
 		run(cli.ExitOK, "topic set t -c retention.ms=6000 -c retention.bytes=-1")
 	}
+	testutil.Must(t, os.Remove(string(path)))
+	run(cli.ExitOK, "queue seek t g earliest --yes", "cannot count the affected jobs", "controlplane-token-file")
 }

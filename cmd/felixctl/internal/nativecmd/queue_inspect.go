@@ -59,6 +59,7 @@ func (f *FailureRow) cell() string {
 type jobLister struct {
 	*cli.ListWriter
 	decoder recordio.Decoder
+	count   int
 }
 
 func (l *jobLister) add(j client.JobInfo) error {
@@ -66,6 +67,7 @@ func (l *jobLister) add(j client.JobInfo) error {
 		Shard: j.Shard, Offset: j.Offset, State: string(j.State), Attempts: j.Attempts, Worker: j.Worker, Reason: j.Reason,
 		LastFailure: failureRow(j.LastFailure),
 	}
+	l.count++
 	var due, key, value string
 	if !j.Due.IsZero() {
 		row.DueMs, due = j.Due.UnixMilli(), j.Due.UTC().Format(time.RFC3339)
@@ -130,6 +132,9 @@ dead or finished. The table shortens keys and values; -o json has them whole.`,
 			} else if err := l.add(info); err != nil {
 				return err
 			}
+		}
+		if l.count == 0 {
+			return failed
 		}
 		return cmp.Or(l.Finish(), failed)
 	})
