@@ -502,3 +502,36 @@ func TestSpareIDsLeaveMostOfTheAccountToOtherLogs(t *testing.T) {
 		t.Errorf("%d IDs use %d of %d bytes", l.RecordIDs(), share.Used(), share.Limit())
 	}
 }
+
+func TestExpiryShrinksTheTableAndKeepsTheOtherIDs(t *testing.T) {
+	for _, recent := range []int{3, recordIDsPerChunk} { // only the first makes the index small enough to be rebuilt
+		e, l := newIDLog(t)
+		const old = 2 * recordIDsPerChunk
+		for i := range old + recent {
+			if i == old {
+				e.now = e.now.Add(time.Minute)
+			}
+			e.expectWrite(l, idRecord{id: strconv.Itoa(i), value: "v"}, ids.Offset(i), false)
+		}
+		e.now = e.now.Add(59 * time.Minute)
+		for i := old; i < old+recent; i++ {
+			e.expectWrite(l, idRecord{id: strconv.Itoa(i), value: "v"}, ids.Offset(i), true)
+		}
+		table := &l.producers.recordIDs
+		if len(table.index) != recent || len(table.chunks) != 1 || table.peak > indexShrinkFactor*recent {
+			t.Errorf("%d IDs have %d keys, %d chunks and the peak %d", recent, len(table.index), len(table.chunks), table.peak)
+		}
+	}
+}
+
+func TestStartOfACopyHasOnlyTheIDsBeforeIt(t *testing.T) {
+	e, l := newIDLog(t)
+	for i := range ids.Offset(2) {
+		e.expectWrite(l, idRecord{id: fmt.Sprint(i), value: "v"}, i, false)
+	}
+	start, err := l.StartState()
+	testutil.Must(t, err)
+	other, follower := newIDLog(t)
+	testutil.Must(t, follower.Reset(start))
+	other.expectWrite(follower, idRecord{id: "0", value: "v"}, 0, false) // it has yet to receive the record
+}

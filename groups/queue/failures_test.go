@@ -149,7 +149,7 @@ func TestTextsTakeAQuarterOfTheAccountAndNeverFailANack(t *testing.T) {
 			h.ok(h.report(AckRelease, offset, 1, text))
 		}
 		h.equal(h.info().Waiting, jobs-2)
-		h.equal(len(h.failedOffsets()), limit/4/1024)
+		h.equal(results(len(h.failedOffsets()), h.opts.Memory.Used() > limit/4), results(limit/4/1024, true))
 
 		h.restart()
 		h.ok(h.report(AckReject, 300, 0, text), h.report(AckReject, 0, 0, "shorter"))
@@ -183,13 +183,16 @@ func TestErrorIsDroppedBeforeMetadataVersion3(t *testing.T) {
 func TestLongErrorsShortenAPage(t *testing.T) {
 	const jobs = 100
 	run(t, Options{}, jobs, func(ctx context.Context, h *harness) {
+		h.equal(results(h.FailedJobs(ctx, 0, 1)), "[[] -1 <nil>]")
 		h.claim(upTo(jobs), jobs)
 		for offset := range ids.Offset(jobs) {
 			h.ok(h.report(AckReject, offset, 1, strings.Repeat("x", 1024)))
 		}
 		letters, next, err := h.FailedJobs(ctx, 0, jobs)
 		h.equal(results(len(letters), next, err), "[64 64 <nil>]")
-		letters, next, err = h.FailedJobs(ctx, next, jobs-64)
+		letters, next, err = h.FailedJobs(ctx, next, 2)
+		h.equal(results(len(letters), next, err), "[2 66 <nil>]")
+		letters, next, err = h.FailedJobs(ctx, 64, jobs-64)
 		h.equal(results(len(letters), next, err), "[36 -1 <nil>]")
 		dead, next, err := h.Jobs(ctx, JobDead, 0, jobs, storedReader{h})
 		h.equal(results(len(dead), next, err), "[64 64 <nil>]")

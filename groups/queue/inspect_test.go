@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 func (h *harness) job(offset ids.Offset) JobInfo {
@@ -155,5 +156,41 @@ func TestPageExaminesALimitedPartOfABacklog(t *testing.T) {
 			}))
 			h.equal(results(h.listJobs("", 100)), fmt.Sprintf("[[%d=ready] 2]", maxExaminedJobs+1))
 		})
+	})
+}
+
+func TestReleasedAndUnblockedJobsAreReady(t *testing.T) {
+	runOrdered(t, Options{}, "a a b", func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(9), "0/1 2/1")
+		h.ok(h.Nack(ctx, 2, 1, 0))
+		h.wantJobs("", "0=claimed 1=blocked 2=ready")
+		h.equal(h.job(2).Attempts, 1)
+		h.configure(metadata.QueueOrder, "none")
+		h.wantJobs("", "0=claimed 1=ready 2=ready")
+	})
+}
+
+// scriptedReader lets a test decide the result of each Read.
+type scriptedReader func([]Span) error
+
+func (r scriptedReader) Read(spans []Span, _ int) error { return r(spans) }
+func (scriptedReader) Discard()                         {}
+
+func TestFailedReadIsNotTakenForAFinishedJob(t *testing.T) {
+	run(t, Options{}, 2, func(ctx context.Context, h *harness) {
+		h.equal(errorOf(h.Job(ctx, 0, scriptedReader(func([]Span) error { return errTopicDown }))), errTopicDown)
+		h.equal(errcode.Of(errorOf(h.Job(ctx, 0, scriptedReader(func([]Span) error { return nil })))), errcode.NotReady)
+
+		jobs, next, err := h.Jobs(ctx, "", 0, 9, scriptedReader(func(spans []Span) error {
+			spans[0].Records, spans[0].Next = []Record{{Undeliverable: true}}, 1
+			return errTopicDown
+		}))
+		h.expect("a page keeps its progress", results(len(jobs), next, err), "[1 1 <nil>]")
+
+		jobs, _, err = h.Jobs(ctx, "", 0, 9, scriptedReader(func(spans []Span) error {
+			h.ok(h.Term().AdvanceStart(1))
+			return h.Read(spans, 9)
+		}))
+		h.expect("a page continues after a trim", results(len(jobs), err), "[1 <nil>]")
 	})
 }
