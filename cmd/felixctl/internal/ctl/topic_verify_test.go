@@ -107,7 +107,8 @@ func TestReadersExplainAndOutlastAFailureOfTheObjectStore(t *testing.T) {
 		var out strings.Builder
 		restore := onWrite(func(text string) {
 			t.Log(text)
-			if strings.Contains(text, "object") && strings.Contains(text, "retrying") {
+			explains := strings.Contains(text, "object") || strings.Contains(text, "cannot read its stored records")
+			if explains && strings.Contains(text, "retrying") {
 				_ = os.Rename(objects[i]+".away", objects[i])
 			}
 		})
