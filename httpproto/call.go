@@ -191,7 +191,8 @@ func (c *call) openTopic(op *operation, records ...*newRecord) (*metadata.Topic,
 	t, err := findFresh(c, func(m *metadata.Image) *metadata.Topic {
 		return m.Topic(c.client.Tenant, op.Namespace, op.Name)
 	})
-	if t == nil && err == nil && op.Kind == opPublish && !c.query.Has("topic_id") && c.mayCreate(name, op) {
+	writes := op.Kind == opPublish || op.Kind == opPutSchedule
+	if t == nil && err == nil && writes && !c.query.Has("topic_id") && c.mayCreate(name, op) {
 		count := c.s.opts.Broker.Admin().DefaultPartitions()
 		if slices.ContainsFunc(records, func(r *newRecord) bool { return r.partition >= count }) {
 			return nil, errcode.Newf(errcode.UnknownShard,
@@ -219,7 +220,7 @@ func (c *call) openTopic(op *operation, records ...*newRecord) (*metadata.Topic,
 	case t == nil || t.Internal:
 		return nil, errcode.Newf(errcode.UnknownShard, "the topic %.256q does not exist", name)
 	case !t.Durable && op.Kind != opPublish:
-		return nil, invalidf("the topic is only in memory, so it has no offsets or queues")
+		return nil, invalidf("the topic is only in memory, so it has no offsets, queues or schedules")
 	}
 	op.Topic = t.ID
 	return t, c.checkTopicID(t)

@@ -412,6 +412,77 @@ paths:
         "200": {$ref: "#/components/responses/Finished"}
         default: {$ref: "#/components/responses/Error"}
 
+  /topics/{topic}/schedules:
+    get:
+      operationId: list_schedules
+      summary: List the topic's schedules by name, up to about 512 KiB.
+      parameters:
+        - $ref: "#/components/parameters/topic"
+        - {name: from, in: query, schema: {type: string}, description: "The first name, as in next."}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
+      responses:
+        "200":
+          description: One page.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [schedules, next]
+                properties:
+                  schedules: {type: array, items: {$ref: "#/components/schemas/Schedule"}}
+                  next: {type: string, nullable: true, description: "The from of the next request, or null after the last page."}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}/schedules/{name}:
+    parameters:
+      - $ref: "#/components/parameters/topic"
+      - {name: name, in: path, required: true, schema: {type: string, minLength: 1, maxLength: 255}, example: nightly}
+    get:
+      operationId: get_schedule
+      summary: Show a schedule.
+      responses:
+        "200": {$ref: "#/components/responses/Schedule"}
+        default: {$ref: "#/components/responses/Error"}
+    put:
+      operationId: put_schedule
+      summary: Create or replace a schedule. If its timing is unchanged, so is its next tick.
+      description: >-
+        Each tick writes the value and the headers to partition 0, with the name as its key, and its due time in Unix
+        milliseconds in the header felix-tick. Set at, every_ms, both, or cron. The value and the headers have at most 16 KiB.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              properties:
+                at: {type: string, format: date-time, description: "The only tick, at most a day ago; or the time from which every_ms counts."}
+                every_ms: {type: integer, format: int64, minimum: 1000, maximum: 3153600000000}
+                cron: {type: string, maxLength: 512, description: "Minute, hour, day of month, month and day of week."}
+                time_zone: {type: string, description: The IANA time zone of cron. The default is UTC.}
+                value: {type: string}
+                value_base64: {type: string, format: byte}
+                headers: {$ref: "#/components/schemas/Record/properties/headers"}
+            example: {cron: 30 2 * * *, time_zone: Europe/Berlin, value: close-day}
+      responses:
+        "200": {$ref: "#/components/responses/Schedule"}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: delete_schedule
+      summary: Delete a schedule. No tick follows the response. Its earlier ticks stay in the topic.
+      responses:
+        "200":
+          description: The schedule does not exist now.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [deleted]
+                properties:
+                  deleted: {type: boolean, description: False if there was no such schedule.}
+        default: {$ref: "#/components/responses/Error"}
+
   /caches/{cache}/keys/{key}:
     parameters: [{$ref: "#/components/parameters/cache"}, {$ref: "#/components/parameters/key"}]
     get:
@@ -601,6 +672,9 @@ components:
                         error: {type: string, nullable: true}
                         code: {$ref: "#/components/schemas/Code"}
         application/json: *batchResults
+    Schedule:
+      description: The schedule.
+      content: {application/json: {schema: {$ref: "#/components/schemas/Schedule"}}}
     Finished:
       description: At least one receipt was accepted. If none was, the status is that of the first failure.
       content:
@@ -676,6 +750,24 @@ components:
               value: {type: string, nullable: true}
               value_base64: {type: string, format: byte, nullable: true}
         error: {type: string, description: Replaces the contents of a record that is too large or cannot be decoded.}
+    Schedule:
+      type: object
+      required: [name, headers, next_tick, last_tick, skipped]
+      properties:
+        name: {type: string}
+        at: {type: string, format: date-time}
+        every_ms: {type: integer, format: int64}
+        cron: {type: string}
+        time_zone: {type: string}
+        value: {type: string}
+        value_base64: {type: string, format: byte}
+        headers: {$ref: "#/components/schemas/Record/properties/headers"}
+        next_tick: {type: string, format: date-time, nullable: true, description: Null if the schedule is done. It then stays listed for a day.}
+        last_tick: {type: string, format: date-time, nullable: true, description: When the latest tick was due.}
+        last_offset: {type: integer, format: int64, description: The offset of that tick in partition 0.}
+        skipped: {type: integer, format: int64, description: "The times that got no tick, because an earlier tick was late."}
+        author: {type: string}
+        problem: {type: string, description: "Why the schedule cannot write, and the remedy."}
     Job:
       allOf:
         - $ref: "#/components/schemas/Record"

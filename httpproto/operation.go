@@ -7,12 +7,14 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/broker/route/leader"
 	"github.com/felixlog/felix/cache"
 	"github.com/felixlog/felix/cache/service"
 	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/groups/schedule"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
@@ -44,6 +46,10 @@ const (
 	// These require metadata version 3.
 	opJobs
 	opJob
+	opPutSchedule
+	opDeleteSchedule
+	opGetSchedule
+	opListSchedules
 )
 
 func (k opKind) publishes() bool { return k == opPublish || k == opAdmit || k == opPublishAdmitted }
@@ -79,6 +85,11 @@ type operation struct {
 	State           string // the queue.JobState that an opJobs selects
 
 	Call cache.Request
+
+	// Schedule has only a name, except for an opPutSchedule. The node that authorizes that sets AuthorAccess; see
+	// schedule.Author.
+	Schedule     *schedule.Definition
+	AuthorAccess string
 }
 
 func (op *operation) findsJob() bool { return op.Kind == opRead && op.Queue != "" }
@@ -99,6 +110,9 @@ type result struct {
 	Diverged bool
 	// Published has one element for each of operation.IDs.
 	Published []broker.RecordOutcome
+
+	NextSchedule string // where the next page of an opListSchedules starts
+	Existed      bool   // for an opDeleteSchedule
 }
 
 type outcome struct{ Err error }
@@ -130,7 +144,7 @@ var (
 )
 
 // authorize checks that client may run op. HTTP clients sign in as Kafka clients do, so their ACLs apply in addition to
-// their permissions. It sets op.ReadsKafkaGroup.
+// their permissions. It sets op.ReadsKafkaGroup and op.AuthorAccess.
 func (s *Server) authorize(client *auth.Identity, op *operation) error {
 	g, object := client.Grants, auth.Object{
 		Kind: auth.StreamObject, Tenant: client.Tenant, Namespace: op.Namespace, Name: op.Name,
@@ -142,9 +156,9 @@ func (s *Server) authorize(client *auth.Identity, op *operation) error {
 		kind = opCancel // it reveals only a timestamp, and is a part of a cancellation
 	}
 	switch kind {
-	case opPublish, opAdmit, opPublishAdmitted:
+	case opPublish, opAdmit, opPublishAdmitted, opPutSchedule, opDeleteSchedule:
 		action, allowed = auth.StreamPublish, g.AllowedTopic(auth.KafkaWrite, op.Namespace, op.Name)
-	case opRead, opAwaitRecord, opOffsets:
+	case opRead, opAwaitRecord, opOffsets, opGetSchedule, opListSchedules:
 		action, allowed = auth.StreamSubscribe, g.AllowedTopic(auth.KafkaRead, op.Namespace, op.Name)
 	case opCache:
 		object.Kind = auth.CacheObject
@@ -169,6 +183,9 @@ func (s *Server) authorize(client *auth.Identity, op *operation) error {
 	// A node of 0.3.0 would reject the field.
 	op.ReadsKafkaGroup = kind == opClaim && s.opts.Broker.Image().MetadataVersion() >= metadata.MetadataV3 &&
 		g.AllowedKafka(auth.KafkaRead, auth.KafkaGroupObject, op.Queue)
+	if kind == opPutSchedule {
+		op.AuthorAccess = access.ScheduleAuthor(s.opts.Broker.Image(), client, op.Namespace, op.Name)
+	}
 	if allowed {
 		return nil
 	}
@@ -342,6 +359,8 @@ func (s *Server) execute(ctx context.Context, req *request) (result, error) {
 		return s.deadLetters(ctx, req, shard)
 	case opJobs, opJob:
 		return s.inspect(ctx, req, shard)
+	case opPutSchedule, opDeleteSchedule, opGetSchedule, opListSchedules:
+		return s.onSchedules(ctx, req, t)
 	case opRedrive, opDiscard:
 		return s.changeOnLeader(ctx, req, shard)
 	case opAck, opNack, opExtend, opReject:

@@ -402,13 +402,18 @@ func encodeRecord(partition int32, r *recordbatch.Record) []byte {
 	out = append(out, `,"headers":[`...)
 	headers := r.Headers()
 	for h, more := headers.Next(); more; h, more = headers.Next() {
-		if out[len(out)-1] != '[' {
-			out = append(out, ',')
-		}
-		out = appendField(append(out, '{'), "name", append([]byte{}, h.Key...))
-		out = append(appendField(append(out, ','), "value", h.Value), '}')
+		out = appendHeader(out, h)
 	}
 	return append(out, "]}"...)
+}
+
+// appendHeader appends an element to an array of headers.
+func appendHeader(dst []byte, h recordbatch.RecordHeader) []byte {
+	if dst[len(dst)-1] != '[' {
+		dst = append(dst, ',')
+	}
+	dst = appendField(append(dst, '{'), "name", append([]byte{}, h.Key...))
+	return append(appendField(append(dst, ','), "value", h.Value), '}')
 }
 
 // appendField appends data as the JSON field name, or in base64 as the field name_base64 if it is not text. Either form

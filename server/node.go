@@ -221,7 +221,7 @@ func (n *Node) serveCalls(ctx context.Context) {
 	h := &health.Node{
 		ID: n.rpc.Self().ID, Version: Version, IsController: n.config.HasRole(config.RoleController),
 		Controller: n.controller, Agreement: n.agreement, Heartbeats: n.liveness.options.Metrics,
-		Broker: n.broker, Agent: n.liveness.agent, Memory: n.memory, QueueWarnings: n.services.queues.Warnings,
+		Broker: n.broker, Agent: n.liveness.agent, Memory: n.memory, QueueWarnings: n.queueWarnings,
 		StopGate: &n.liveness.stopGate, UnusedVolume: n.config.UnusedVolume, MirrorWarnings: n.services.mirrors.Warnings,
 		NoCluster: n.config.NoCluster, LogNotices: n.log.Notices, OutOfInodes: n.data.reserve.OutOfInodes,
 		Certificates: n.certs.Findings, Authorities: n.certs.Authorities,
@@ -258,7 +258,8 @@ func (n *Node) serveCalls(ctx context.Context) {
 	n.tasks.run(ctx, lags.Run)
 	n.tasks.run(ctx, n.services.queues.Run)
 	n.tasks.onStop(n.queueLister().Serve(n.services.queues, n.broker.Files().HasLog, n.broker.Term),
-		n.queueLister().ServeCopies(n.appendDeadLetters), n.services.groups.ServeSubscriptions(n.rpc))
+		n.queueLister().ServeCopies(n.appendDeadLetters), n.services.groups.ServeSubscriptions(n.rpc),
+		n.services.queues.Schedules().Serve(n.rpc))
 }
 
 // measureUsage adds this node's quota usage to report.

@@ -30,6 +30,7 @@ func (n *Node) newQueueService(now func() time.Time) *queue.Service {
 		Memory: n.memory.Share(budget.Queues), Logger: n.rootLogger, Registerer: n.registry,
 		Now: now, ClusterNow: n.clock.Now, LatestNow: n.clock.Latest,
 		DeadLetterTarget: n.auth.access.DeadLetterTarget, Deleted: n.services.lags.ForgetQueue,
+		Schedules: n.scheduleOptions(),
 	})
 }
 

@@ -92,7 +92,9 @@ func (n Node) release(ctx context.Context, _ ids.NodeID, req request) (found ite
 	case n.Queues == nil:
 		err = errNoListener
 	default:
-		err = n.Queues.Release(ctx, id, as("queue group shard"))
+		if err = n.Queues.Release(ctx, id, as("queue group shard")); err == nil {
+			err = n.Queues.ReleaseSchedules(ctx, id, as("schedule"))
+		}
 	}
 	return found, err
 }

@@ -1,20 +1,12 @@
 package access
 
 import (
-	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
-)
-
-// The author of a dead-letter setting is stored as "KIND ADDRESS PRINCIPAL". The address, which may be empty, decides
-// which of the ACLs that name a host apply. These are the kinds.
-const (
-	userAuthor  = "user"  // a metadata.User, which can be deleted
-	otherAuthor = "other" // known only from a certificate or a token
 )
 
 // DeadLetterAuthor returns the author to store when id makes a dead-letter setting. source is nil for the config of a
@@ -24,18 +16,11 @@ func DeadLetterAuthor(m *metadata.Image, id *auth.Identity, source *metadata.Top
 	if !readsByOwnRules(m, id, source) {
 		return ""
 	}
-	kind, address := otherAuthor, ""
-	if storedUserOf(m, id) != nil {
-		kind = userAuthor
-	}
-	if id.Address.IsValid() {
-		address = id.Address.WithZone("").String()
-	}
-	return kind + " " + address + " " + id.Principal
+	return encodeAuthor(m, id)
 }
 
 func readsByOwnRules(m *metadata.Image, id *auth.Identity, source *metadata.Topic) bool {
-	if o := id.Origin; o != nil && len(GroupsWithRules(m, id.Tenant, o.Issuer, o.Groups)) == 0 {
+	if hasOnlyOwnRules(m, id) {
 		return true
 	}
 	var uncached Authority
@@ -51,11 +36,6 @@ func readsByOwnRules(m *metadata.Image, id *auth.Identity, source *metadata.Topi
 	})
 }
 
-// unrestricted returns an identity that has all permissions of a principal and its roles.
-func unrestricted(tenant, principal string) *auth.Identity {
-	return &auth.Identity{Tenant: tenant, Principal: principal, Origin: &auth.Origin{Unrestricted: true}}
-}
-
 // DeadLetterTarget is like metadata.DeadLetterTargetOf, but also fails while the setting's author may read the
 // dead-letter topic and not the source.
 func (a *Authority) DeadLetterTarget(
@@ -65,14 +45,10 @@ func (a *Authority) DeadLetterTarget(
 	if err != nil || target.Author == "" {
 		return target, err
 	}
-	kind, rest, _ := strings.Cut(target.Author, " ")
-	address, principal, _ := strings.Cut(rest, " ")
-	id := unrestricted(source.Tenant, principal)
-	if kind == userAuthor && storedUserOf(m, id) == nil {
+	principal, g := a.authorGrants(m, source.Tenant, target.Author)
+	if g == nil {
 		return target, nil // a deleted user reads nothing, whatever the ACLs for all users allow
 	}
-	from, _ := netip.ParseAddr(address) // an empty address is unknown
-	g := a.grantsOf(m, id).From(from)
 	if g.AllowedTopic(auth.KafkaRead, source.Namespace, source.Name) || !mayReceive(g, target.Topic) {
 		return target, nil
 	}

@@ -55,7 +55,7 @@ type group struct {
 	next    ids.Offset      // the cursor: the first offset that was never delivered
 	epoch   ids.LeaderEpoch // of the stream when next was written
 	jobs    map[ids.Offset]*job
-	waiting *schedule
+	waiting *timetable
 	dead    deadLetters
 	removed removals
 	claims  storedClaims

@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/felixlog/felix/groups/schedule"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/ids"
@@ -34,6 +35,8 @@ type machine struct {
 	changed block               // see saveJob
 	floor   floor
 
+	schedules *schedule.Table // nil except on partition 0
+
 	deletions   map[string]deletion // by the name of the group
 	adopted     bool                // see adoptVersion3
 	lastWriteMs int64               // the latest timestamp in the replay
@@ -60,7 +63,7 @@ func (m *machine) addGroup(name string) *group {
 	g := &group{
 		dead: newDeadLetters(), keys: newKeyIndex(), cancelled: sorted.NewMap[ids.Offset, ids.LeaderEpoch](),
 		m: m, name: name, epoch: ids.NoEpoch, memory: m.accountOf("").Child(budget.Unlimited),
-		jobs: map[ids.Offset]*job{}, waiting: newSchedule(), members: map[memberID]*member{}, claims: storedClaims{},
+		jobs: map[ids.Offset]*job{}, waiting: newTimetable(), members: map[memberID]*member{}, claims: storedClaims{},
 		failures: sorted.NewMap[ids.Offset, Failure](),
 		readSlot: make(chan struct{}, 1), partitions: knownPartitions{count: len(m.topic.Partitions)},
 	}
@@ -174,7 +177,7 @@ func (m *machine) Start(tx *projection.Tx) error {
 		for _, j := range g.jobs {
 			_, waiting := g.waiting.get(j.offset) // only if a repair has dropped state records
 			switch left, stored := claims[j.offset]; {
-			case waiting || j.offset >= g.next: // the schedule or the cursor delivers it, so this job would be a duplicate
+			case waiting || j.offset >= g.next: // the timetable or the cursor delivers it, so this job would be a duplicate
 				g.finish(j)
 			case stored && !restored:
 				j.carryOver(left)
@@ -188,11 +191,26 @@ func (m *machine) Start(tx *projection.Tx) error {
 		g.scheduleCopy()
 	}
 	m.deleteStoredClaims() // if this leader crashes, the attempts count
+	if m.schedules != nil {
+		m.flush()
+		m.schedules.Start(tx)
+	}
 	return nil
 }
 
-// Deadline returns when the next claim ends, or when claims stop being stored.
+// Deadline returns the earlier of the deadlines of the claims and the schedules.
 func (m *machine) Deadline() time.Time {
+	next := m.claimsDeadline()
+	if m.schedules != nil {
+		if due := m.schedules.Deadline(); next.IsZero() || !due.IsZero() && due.Before(next) {
+			return due
+		}
+	}
+	return next
+}
+
+// claimsDeadline returns when the next claim ends, or when claims stop being stored.
+func (m *machine) claimsDeadline() time.Time {
 	// A zero time means that no claim has a timer. Stored claims must be deleted on time even without a request, or a
 	// much later crash would be taken for a planned change of leader.
 	if next := m.timers.Next(); !m.storing() || !next.IsZero() && next.Before(m.storingUntil) {
@@ -201,8 +219,11 @@ func (m *machine) Deadline() time.Time {
 	return m.storingUntil
 }
 
-// Tick releases the jobs whose claim has ended.
+// Tick releases the jobs whose claim has ended, and starts the ticks of schedules.
 func (m *machine) Tick(tx *projection.Tx) {
+	if m.schedules != nil {
+		m.schedules.Tick()
+	}
 	for j := m.timers.PopExpired(tx.Now()); j != nil; j = m.timers.PopExpired(tx.Now()) {
 		m.s.metrics.expired.Inc()
 		if j.carried {
@@ -227,5 +248,8 @@ func (m *machine) Stop(*projection.Tx, error) {
 	}
 	for name := range m.deletions {
 		m.applyDeletion(name, nil)
+	}
+	if m.schedules != nil {
+		m.schedules.Stop()
 	}
 }

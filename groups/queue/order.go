@@ -49,7 +49,7 @@ func (g *group) ordered() bool {
 // while due jobs with unknown keys may remain, because one of them may be the next job of its key.
 func (p *Poller) planScan(wanted int) (mayActivate bool) {
 	g, next := p.g, &p.plan
-	// Scans use the round's time, like the schedule. With a later time, a new record would overtake a waiting job of its
+	// Scans use the round's time, like the timetable. With a later time, a new record would overtake a waiting job of its
 	// key that is due as well. With an earlier one, after the cluster's clock has gone back, the poll would read the due
 	// jobs again and again.
 	scan := withholding{nowMs: p.round.dueMs, scan: true}

@@ -4,12 +4,13 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"github.com/felixlog/felix/groups/schedule"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica/projection"
 )
 
-// recordType is the first byte of a key in the state log. See FORMAT.md.
+// recordType is the first byte of a key in the state log. Package schedule has those from 64 on. See FORMAT.md.
 type recordType byte
 
 const (
@@ -130,6 +131,9 @@ func (g *group) putRemovals(r removals) {
 func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 	if tx != nil {
 		return nil
+	}
+	if schedule.Owns(r.Key) && m.schedules != nil {
+		return m.schedules.Apply(r.Key, r.Value)
 	}
 	// This comes first, because a later type may have another layout, which must not be reported as damage.
 	if len(r.Key) > 0 && recordType(r.Key[0]) >= firstUnknownRecord {

@@ -75,6 +75,9 @@ func (m *machine) maintain(*projection.Tx) {
 	m.adoptVersion3()
 	m.trimJobs()
 	m.expireDeletions()
+	if m.schedules != nil {
+		m.schedules.Maintain()
+	}
 	for _, g := range m.groups {
 		g.refreshSettings() // wakes the polls if the order was turned off
 		// No other event notices that the dead-letter topic was replaced while all dead letters are marked as copied.

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/groups/schedule"
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
@@ -69,6 +70,8 @@ type Options struct {
 	// LockWorker sends a request to the group's arbiter, and returns false only if that rejects it. See
 	// Remote.LockWorker. Without it, suspects are isolated only among this node's shards.
 	LockWorker func(context.Context, WorkerLockRequest) bool
+	// Schedules configures the named schedules, which share the state logs. Without its Stream there are none.
+	Schedules schedule.Options
 
 	Visibility    time.Duration // default duration of a claim
 	MaxVisibility time.Duration // limit for claims and nack delays, at least Visibility
@@ -112,6 +115,7 @@ type Service struct {
 	stopping    atomic.Bool // see PrepareStop
 	copies      chan *copyPass
 	warnings    warningCache
+	schedules   *schedule.Service // may be nil
 
 	failureMemory failureMemory
 }
@@ -149,6 +153,9 @@ func New(opts Options) *Service {
 		Memory: opts.Memory, LoadSlots: make(chan struct{}, maxConcurrentLoads), Logger: opts.Logger, Now: opts.Now,
 	})
 	s.metrics = newMetrics(s)
+	if opts.Schedules.Stream != nil {
+		s.schedules = schedule.New(opts.Schedules, scheduleHost{s})
+	}
 	if opts.Registerer != nil {
 		opts.Registerer.MustRegister(newCollector(s))
 	}
@@ -185,11 +192,14 @@ func (t *tasks) start(task func(context.Context)) bool {
 }
 
 // Run does the work that needs no request, until ctx is done. It copies dead letters, extends groups to added
-// partitions, frees the state of deleted records and logs warnings.
+// partitions, frees the state of deleted records, writes the ticks of schedules and logs warnings.
 func (s *Service) Run(ctx context.Context) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	workers.Go(func() { s.tasks.run(ctx) })
+	if s.schedules != nil {
+		workers.Go(func() { s.schedules.Run(ctx) })
+	}
 	for range copyWorkers {
 		workers.Go(func() { s.runCopies(ctx) })
 	}
@@ -212,7 +222,13 @@ func (s *Service) newMachine(r *projection.Runtime[*machine], t *metadata.Topic,
 			done()
 		}
 	})
-	return &machine{s: s, shard: t.Shard(r.ID().Partition), stream: stream, topic: t, groups: map[string]*group{}}, nil
+	m := &machine{s: s, shard: t.Shard(r.ID().Partition), stream: stream, topic: t, groups: map[string]*group{}}
+	if m.shard.Partition == 0 && s.schedules != nil {
+		if m.schedules, err = s.schedules.NewTable(t); err != nil {
+			return nil, err
+		}
+	}
+	return m, nil
 }
 
 // Queue is a handle to one group on one shard. Its methods return after their changes are committed.

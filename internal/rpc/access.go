@@ -39,6 +39,7 @@ var access = map[string]role{
 	"Mirrors.CopiedGroups": controller,
 	"Mirrors.Applied":      controller,
 	"Queues.ApplyPage":     controller,
+	"Schedules.ApplyPage":  controller,
 	// These give up tiered records.
 	"Health.AcceptTierLoss": controller,
 	"Health.TakeOverTier":   controller,

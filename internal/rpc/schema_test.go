@@ -14,6 +14,7 @@ var addedCalls = testutil.Schema{
 	"rpc Queues.ApplyPage(QueuePageUpdate) QueuePageResult":                  3,
 	"rpc Queues.ReadPage(QueuePageQuery) QueuePage":                          3,
 	"rpc Queues.CreateIfEmpty(QueueSeek) Empty":                              3,
+	"rpc Schedules.ApplyPage(SchedulePageUpdate) ScheduleCheckpoint":         3,
 	"rpc ShareGroups.Subscription(ShareSubscriptionQuery) ShareSubscription": 3,
 }
 

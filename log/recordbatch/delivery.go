@@ -51,9 +51,9 @@ type DelayLimit struct {
 }
 
 const delayMessage = "the record's " + DeliverAtHeader + " is %s, but a delay can be at most nine tenths of the " +
-	"topic's retention.ms=%d, which leaves time for retries: shorten the delay, or run felixctl topic set TOPIC " +
-	"-c retention.ms=%d -c felix.retention.jobs.bytes=1073741824; the second config keeps unfinished jobs beyond " +
-	"the retention"
+	"topic's retention.ms=%d, which leaves time for retries: use a schedule, which no retention limits (felixctl " +
+	"schedule set TOPIC NAME VALUE --at TIME), shorten the delay, or run felixctl topic set TOPIC -c retention.ms=%d " +
+	"-c felix.retention.jobs.bytes=1073741824; the second config keeps unfinished jobs beyond the retention"
 
 // check adds a record that exceeds the limit to invalid, like addError. timestamp is the one that will be stored.
 func (l *DelayLimit) check(

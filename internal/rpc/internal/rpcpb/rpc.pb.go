@@ -3158,8 +3158,10 @@ type HTTPResult struct {
 	Cache         *CacheOutcomes_Result       `protobuf:"bytes,7,opt,name=cache" json:"cache,omitempty"`
 	TimestampMs   *int64                      `protobuf:"varint,8,opt,name=timestamp_ms,json=timestampMs" json:"timestamp_ms,omitempty"`
 	History       *string                     `protobuf:"bytes,300,opt,name=history" json:"history,omitempty"`
-	Diverged      *bool                       `protobuf:"varint,301,opt,name=diverged" json:"diverged,omitempty"`  // only for an operation with a history
-	Published     []*HTTPResult_RecordOutcome `protobuf:"bytes,310,rep,name=published" json:"published,omitempty"` // only for an operation with IDs
+	Diverged      *bool                       `protobuf:"varint,301,opt,name=diverged" json:"diverged,omitempty"`                            // only for an operation with a history
+	Published     []*HTTPResult_RecordOutcome `protobuf:"bytes,310,rep,name=published" json:"published,omitempty"`                           // only for an operation with IDs
+	NextSchedule  *string                     `protobuf:"bytes,330,opt,name=next_schedule,json=nextSchedule" json:"next_schedule,omitempty"` // these are only for an operation on schedules
+	Existed       *bool                       `protobuf:"varint,331,opt,name=existed" json:"existed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3269,6 +3271,20 @@ func (x *HTTPResult) GetPublished() []*HTTPResult_RecordOutcome {
 		return x.Published
 	}
 	return nil
+}
+
+func (x *HTTPResult) GetNextSchedule() string {
+	if x != nil && x.NextSchedule != nil {
+		return *x.NextSchedule
+	}
+	return ""
+}
+
+func (x *HTTPResult) GetExisted() bool {
+	if x != nil && x.Existed != nil {
+		return *x.Existed
+	}
+	return false
 }
 
 type ActionQuery struct {
@@ -4219,6 +4235,178 @@ func (x *QueuePageResult) GetCheckpoint() *QueueCheckpoint {
 	return nil
 }
 
+type ScheduleCheckpoint struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Journal       *int64                 `protobuf:"varint,330,opt,name=journal" json:"journal,omitempty"`
+	Version       *int64                 `protobuf:"varint,331,opt,name=version" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduleCheckpoint) Reset() {
+	*x = ScheduleCheckpoint{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduleCheckpoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduleCheckpoint) ProtoMessage() {}
+
+func (x *ScheduleCheckpoint) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduleCheckpoint.ProtoReflect.Descriptor instead.
+func (*ScheduleCheckpoint) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
+}
+
+func (x *ScheduleCheckpoint) GetJournal() int64 {
+	if x != nil && x.Journal != nil {
+		return *x.Journal
+	}
+	return 0
+}
+
+func (x *ScheduleCheckpoint) GetVersion() int64 {
+	if x != nil && x.Version != nil {
+		return *x.Version
+	}
+	return 0
+}
+
+type SchedulePageUpdate struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         []byte                 `protobuf:"bytes,330,opt,name=topic" json:"topic,omitempty"`
+	Page          []byte                 `protobuf:"bytes,331,opt,name=page" json:"page,omitempty"` // see groups/schedule/FORMAT.md
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SchedulePageUpdate) Reset() {
+	*x = SchedulePageUpdate{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SchedulePageUpdate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SchedulePageUpdate) ProtoMessage() {}
+
+func (x *SchedulePageUpdate) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SchedulePageUpdate.ProtoReflect.Descriptor instead.
+func (*SchedulePageUpdate) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
+}
+
+func (x *SchedulePageUpdate) GetTopic() []byte {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
+}
+
+func (x *SchedulePageUpdate) GetPage() []byte {
+	if x != nil {
+		return x.Page
+	}
+	return nil
+}
+
+type ScheduleDefinition struct {
+	state         protoimpl.MessageState       `protogen:"open.v1"`
+	Name          *string                      `protobuf:"bytes,330,opt,name=name" json:"name,omitempty"`
+	Timing        *ScheduleDefinition_Timing   `protobuf:"bytes,331,opt,name=timing" json:"timing,omitempty"`
+	Value         []byte                       `protobuf:"bytes,332,opt,name=value" json:"value,omitempty"`
+	Headers       []*ScheduleDefinition_Header `protobuf:"bytes,333,rep,name=headers" json:"headers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduleDefinition) Reset() {
+	*x = ScheduleDefinition{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduleDefinition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduleDefinition) ProtoMessage() {}
+
+func (x *ScheduleDefinition) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduleDefinition.ProtoReflect.Descriptor instead.
+func (*ScheduleDefinition) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
+}
+
+func (x *ScheduleDefinition) GetName() string {
+	if x != nil && x.Name != nil {
+		return *x.Name
+	}
+	return ""
+}
+
+func (x *ScheduleDefinition) GetTiming() *ScheduleDefinition_Timing {
+	if x != nil {
+		return x.Timing
+	}
+	return nil
+}
+
+func (x *ScheduleDefinition) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *ScheduleDefinition) GetHeaders() []*ScheduleDefinition_Header {
+	if x != nil {
+		return x.Headers
+	}
+	return nil
+}
+
 type ShareSubscriptionQuery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tenant        *string                `protobuf:"bytes,300,opt,name=tenant" json:"tenant,omitempty"`
@@ -4232,7 +4420,7 @@ type ShareSubscriptionQuery struct {
 
 func (x *ShareSubscriptionQuery) Reset() {
 	*x = ShareSubscriptionQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4244,7 +4432,7 @@ func (x *ShareSubscriptionQuery) String() string {
 func (*ShareSubscriptionQuery) ProtoMessage() {}
 
 func (x *ShareSubscriptionQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4257,7 +4445,7 @@ func (x *ShareSubscriptionQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareSubscriptionQuery.ProtoReflect.Descriptor instead.
 func (*ShareSubscriptionQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ShareSubscriptionQuery) GetTenant() string {
@@ -4305,7 +4493,7 @@ type ShareSubscription struct {
 
 func (x *ShareSubscription) Reset() {
 	*x = ShareSubscription{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4317,7 +4505,7 @@ func (x *ShareSubscription) String() string {
 func (*ShareSubscription) ProtoMessage() {}
 
 func (x *ShareSubscription) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4330,7 +4518,7 @@ func (x *ShareSubscription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareSubscription.ProtoReflect.Descriptor instead.
 func (*ShareSubscription) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ShareSubscription) GetPartitions() int64 {
@@ -4359,7 +4547,7 @@ type WorkerLockRequest struct {
 
 func (x *WorkerLockRequest) Reset() {
 	*x = WorkerLockRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4371,7 +4559,7 @@ func (x *WorkerLockRequest) String() string {
 func (*WorkerLockRequest) ProtoMessage() {}
 
 func (x *WorkerLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4384,7 +4572,7 @@ func (x *WorkerLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerLockRequest.ProtoReflect.Descriptor instead.
 func (*WorkerLockRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *WorkerLockRequest) GetGroup() string {
@@ -4424,7 +4612,7 @@ type WorkerLockResponse struct {
 
 func (x *WorkerLockResponse) Reset() {
 	*x = WorkerLockResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4436,7 +4624,7 @@ func (x *WorkerLockResponse) String() string {
 func (*WorkerLockResponse) ProtoMessage() {}
 
 func (x *WorkerLockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4449,7 +4637,7 @@ func (x *WorkerLockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerLockResponse.ProtoReflect.Descriptor instead.
 func (*WorkerLockResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *WorkerLockResponse) GetRefused() bool {
@@ -4469,7 +4657,7 @@ type QueueRef struct {
 
 func (x *QueueRef) Reset() {
 	*x = QueueRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4481,7 +4669,7 @@ func (x *QueueRef) String() string {
 func (*QueueRef) ProtoMessage() {}
 
 func (x *QueueRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4494,7 +4682,7 @@ func (x *QueueRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueRef.ProtoReflect.Descriptor instead.
 func (*QueueRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *QueueRef) GetShard() *ShardID {
@@ -4524,7 +4712,7 @@ type QueueSeek struct {
 
 func (x *QueueSeek) Reset() {
 	*x = QueueSeek{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4536,7 +4724,7 @@ func (x *QueueSeek) String() string {
 func (*QueueSeek) ProtoMessage() {}
 
 func (x *QueueSeek) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4549,7 +4737,7 @@ func (x *QueueSeek) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSeek.ProtoReflect.Descriptor instead.
 func (*QueueSeek) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *QueueSeek) GetShard() *ShardID {
@@ -4596,7 +4784,7 @@ type QueueGroups struct {
 
 func (x *QueueGroups) Reset() {
 	*x = QueueGroups{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4608,7 +4796,7 @@ func (x *QueueGroups) String() string {
 func (*QueueGroups) ProtoMessage() {}
 
 func (x *QueueGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4621,7 +4809,7 @@ func (x *QueueGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueGroups.ProtoReflect.Descriptor instead.
 func (*QueueGroups) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *QueueGroups) GetGroups() map[string]*QueueInfo {
@@ -4658,7 +4846,7 @@ type QueueInfo struct {
 
 func (x *QueueInfo) Reset() {
 	*x = QueueInfo{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4670,7 +4858,7 @@ func (x *QueueInfo) String() string {
 func (*QueueInfo) ProtoMessage() {}
 
 func (x *QueueInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4683,7 +4871,7 @@ func (x *QueueInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueInfo.ProtoReflect.Descriptor instead.
 func (*QueueInfo) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *QueueInfo) GetPosition() int64 {
@@ -4832,7 +5020,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4844,7 +5032,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4857,7 +5045,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *DeadLetter) GetOffset() int64 {
@@ -4904,7 +5092,7 @@ type DeadLetterList struct {
 
 func (x *DeadLetterList) Reset() {
 	*x = DeadLetterList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4916,7 +5104,7 @@ func (x *DeadLetterList) String() string {
 func (*DeadLetterList) ProtoMessage() {}
 
 func (x *DeadLetterList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4929,7 +5117,7 @@ func (x *DeadLetterList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterList.ProtoReflect.Descriptor instead.
 func (*DeadLetterList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *DeadLetterList) GetValues() []*DeadLetter {
@@ -4951,7 +5139,7 @@ type DeadLetterCopy struct {
 
 func (x *DeadLetterCopy) Reset() {
 	*x = DeadLetterCopy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4963,7 +5151,7 @@ func (x *DeadLetterCopy) String() string {
 func (*DeadLetterCopy) ProtoMessage() {}
 
 func (x *DeadLetterCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4976,7 +5164,7 @@ func (x *DeadLetterCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterCopy.ProtoReflect.Descriptor instead.
 func (*DeadLetterCopy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *DeadLetterCopy) GetSource() *ShardID {
@@ -5019,7 +5207,7 @@ type DeadLetterQuery struct {
 
 func (x *DeadLetterQuery) Reset() {
 	*x = DeadLetterQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5031,7 +5219,7 @@ func (x *DeadLetterQuery) String() string {
 func (*DeadLetterQuery) ProtoMessage() {}
 
 func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5044,7 +5232,7 @@ func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterQuery.ProtoReflect.Descriptor instead.
 func (*DeadLetterQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *DeadLetterQuery) GetShard() *ShardID {
@@ -5086,7 +5274,7 @@ type BackupRead struct {
 
 func (x *BackupRead) Reset() {
 	*x = BackupRead{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5098,7 +5286,7 @@ func (x *BackupRead) String() string {
 func (*BackupRead) ProtoMessage() {}
 
 func (x *BackupRead) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5111,7 +5299,7 @@ func (x *BackupRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRead.ProtoReflect.Descriptor instead.
 func (*BackupRead) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *BackupRead) GetLog() *ShardID {
@@ -5145,7 +5333,7 @@ type BackupCut struct {
 
 func (x *BackupCut) Reset() {
 	*x = BackupCut{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5157,7 +5345,7 @@ func (x *BackupCut) String() string {
 func (*BackupCut) ProtoMessage() {}
 
 func (x *BackupCut) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5170,7 +5358,7 @@ func (x *BackupCut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupCut.ProtoReflect.Descriptor instead.
 func (*BackupCut) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *BackupCut) GetLog() *ShardID {
@@ -5199,7 +5387,7 @@ type LagRequest struct {
 
 func (x *LagRequest) Reset() {
 	*x = LagRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5211,7 +5399,7 @@ func (x *LagRequest) String() string {
 func (*LagRequest) ProtoMessage() {}
 
 func (x *LagRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5224,7 +5412,7 @@ func (x *LagRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagRequest.ProtoReflect.Descriptor instead.
 func (*LagRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *LagRequest) GetGroup() string {
@@ -5264,7 +5452,7 @@ type LagResponse struct {
 
 func (x *LagResponse) Reset() {
 	*x = LagResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5276,7 +5464,7 @@ func (x *LagResponse) String() string {
 func (*LagResponse) ProtoMessage() {}
 
 func (x *LagResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5289,7 +5477,7 @@ func (x *LagResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagResponse.ProtoReflect.Descriptor instead.
 func (*LagResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *LagResponse) GetSeries() []*LagResponse_Series {
@@ -5313,7 +5501,7 @@ type NodeActivity struct {
 
 func (x *NodeActivity) Reset() {
 	*x = NodeActivity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5325,7 +5513,7 @@ func (x *NodeActivity) String() string {
 func (*NodeActivity) ProtoMessage() {}
 
 func (x *NodeActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5338,7 +5526,7 @@ func (x *NodeActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity.ProtoReflect.Descriptor instead.
 func (*NodeActivity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *NodeActivity) GetRecordsIn() float64 {
@@ -5394,7 +5582,7 @@ type FeedRequest struct {
 
 func (x *FeedRequest) Reset() {
 	*x = FeedRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5406,7 +5594,7 @@ func (x *FeedRequest) String() string {
 func (*FeedRequest) ProtoMessage() {}
 
 func (x *FeedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5419,7 +5607,7 @@ func (x *FeedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedRequest.ProtoReflect.Descriptor instead.
 func (*FeedRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *FeedRequest) GetVersion() uint64 {
@@ -5455,7 +5643,7 @@ type FeedResponse struct {
 
 func (x *FeedResponse) Reset() {
 	*x = FeedResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5467,7 +5655,7 @@ func (x *FeedResponse) String() string {
 func (*FeedResponse) ProtoMessage() {}
 
 func (x *FeedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5480,7 +5668,7 @@ func (x *FeedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedResponse.ProtoReflect.Descriptor instead.
 func (*FeedResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *FeedResponse) GetMembers() []*Member {
@@ -5520,7 +5708,7 @@ type MemberList struct {
 
 func (x *MemberList) Reset() {
 	*x = MemberList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5532,7 +5720,7 @@ func (x *MemberList) String() string {
 func (*MemberList) ProtoMessage() {}
 
 func (x *MemberList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5545,7 +5733,7 @@ func (x *MemberList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberList.ProtoReflect.Descriptor instead.
 func (*MemberList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *MemberList) GetMembers() []*Member {
@@ -5566,7 +5754,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5578,7 +5766,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5591,7 +5779,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Member) GetId() string {
@@ -5627,7 +5815,7 @@ type Leadership struct {
 
 func (x *Leadership) Reset() {
 	*x = Leadership{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5639,7 +5827,7 @@ func (x *Leadership) String() string {
 func (*Leadership) ProtoMessage() {}
 
 func (x *Leadership) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5652,7 +5840,7 @@ func (x *Leadership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leadership.ProtoReflect.Descriptor instead.
 func (*Leadership) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Leadership) GetLeader() string {
@@ -5696,7 +5884,7 @@ type Proposal struct {
 
 func (x *Proposal) Reset() {
 	*x = Proposal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5708,7 +5896,7 @@ func (x *Proposal) String() string {
 func (*Proposal) ProtoMessage() {}
 
 func (x *Proposal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5721,7 +5909,7 @@ func (x *Proposal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal.ProtoReflect.Descriptor instead.
 func (*Proposal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Proposal) GetRequestId() string {
@@ -5773,7 +5961,7 @@ type ClientCredential struct {
 
 func (x *ClientCredential) Reset() {
 	*x = ClientCredential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5785,7 +5973,7 @@ func (x *ClientCredential) String() string {
 func (*ClientCredential) ProtoMessage() {}
 
 func (x *ClientCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5798,7 +5986,7 @@ func (x *ClientCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientCredential.ProtoReflect.Descriptor instead.
 func (*ClientCredential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ClientCredential) GetAddress() string {
@@ -5923,7 +6111,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5935,7 +6123,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5948,7 +6136,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Command) GetCommand() isCommand_Command {
@@ -7007,7 +7195,7 @@ type AbandonShard struct {
 
 func (x *AbandonShard) Reset() {
 	*x = AbandonShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7019,7 +7207,7 @@ func (x *AbandonShard) String() string {
 func (*AbandonShard) ProtoMessage() {}
 
 func (x *AbandonShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7032,7 +7220,7 @@ func (x *AbandonShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonShard.ProtoReflect.Descriptor instead.
 func (*AbandonShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *AbandonShard) GetTopic() []byte {
@@ -7059,7 +7247,7 @@ type ActivateSigningKey struct {
 
 func (x *ActivateSigningKey) Reset() {
 	*x = ActivateSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7071,7 +7259,7 @@ func (x *ActivateSigningKey) String() string {
 func (*ActivateSigningKey) ProtoMessage() {}
 
 func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7084,7 +7272,7 @@ func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateSigningKey.ProtoReflect.Descriptor instead.
 func (*ActivateSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ActivateSigningKey) GetTenant() string {
@@ -7110,7 +7298,7 @@ type AllocateProducerIDs struct {
 
 func (x *AllocateProducerIDs) Reset() {
 	*x = AllocateProducerIDs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7122,7 +7310,7 @@ func (x *AllocateProducerIDs) String() string {
 func (*AllocateProducerIDs) ProtoMessage() {}
 
 func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7135,7 +7323,7 @@ func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocateProducerIDs.ProtoReflect.Descriptor instead.
 func (*AllocateProducerIDs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *AllocateProducerIDs) GetCount() int32 {
@@ -7161,7 +7349,7 @@ type AlterCredentials struct {
 
 func (x *AlterCredentials) Reset() {
 	*x = AlterCredentials{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7173,7 +7361,7 @@ func (x *AlterCredentials) String() string {
 func (*AlterCredentials) ProtoMessage() {}
 
 func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7186,7 +7374,7 @@ func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterCredentials.ProtoReflect.Descriptor instead.
 func (*AlterCredentials) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *AlterCredentials) GetTenant() string {
@@ -7255,7 +7443,7 @@ type AlterPartitions struct {
 
 func (x *AlterPartitions) Reset() {
 	*x = AlterPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7267,7 +7455,7 @@ func (x *AlterPartitions) String() string {
 func (*AlterPartitions) ProtoMessage() {}
 
 func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7280,7 +7468,7 @@ func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterPartitions.ProtoReflect.Descriptor instead.
 func (*AlterPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *AlterPartitions) GetBroker() int32 {
@@ -7307,7 +7495,7 @@ type ChangeACLs struct {
 
 func (x *ChangeACLs) Reset() {
 	*x = ChangeACLs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7319,7 +7507,7 @@ func (x *ChangeACLs) String() string {
 func (*ChangeACLs) ProtoMessage() {}
 
 func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7332,7 +7520,7 @@ func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeACLs.ProtoReflect.Descriptor instead.
 func (*ChangeACLs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ChangeACLs) GetRemove() []*Policy {
@@ -7361,7 +7549,7 @@ type CreateLogin struct {
 
 func (x *CreateLogin) Reset() {
 	*x = CreateLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7373,7 +7561,7 @@ func (x *CreateLogin) String() string {
 func (*CreateLogin) ProtoMessage() {}
 
 func (x *CreateLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7386,7 +7574,7 @@ func (x *CreateLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLogin.ProtoReflect.Descriptor instead.
 func (*CreateLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *CreateLogin) GetLogin() *Login {
@@ -7428,7 +7616,7 @@ type CreateNamespace struct {
 
 func (x *CreateNamespace) Reset() {
 	*x = CreateNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7440,7 +7628,7 @@ func (x *CreateNamespace) String() string {
 func (*CreateNamespace) ProtoMessage() {}
 
 func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7453,7 +7641,7 @@ func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNamespace.ProtoReflect.Descriptor instead.
 func (*CreateNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *CreateNamespace) GetTenant() string {
@@ -7487,7 +7675,7 @@ type CreatePartitions struct {
 
 func (x *CreatePartitions) Reset() {
 	*x = CreatePartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7499,7 +7687,7 @@ func (x *CreatePartitions) String() string {
 func (*CreatePartitions) ProtoMessage() {}
 
 func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7512,7 +7700,7 @@ func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePartitions.ProtoReflect.Descriptor instead.
 func (*CreatePartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *CreatePartitions) GetTopics() []*NewPartitions {
@@ -7539,7 +7727,7 @@ type CreateResources struct {
 
 func (x *CreateResources) Reset() {
 	*x = CreateResources{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7551,7 +7739,7 @@ func (x *CreateResources) String() string {
 func (*CreateResources) ProtoMessage() {}
 
 func (x *CreateResources) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7564,7 +7752,7 @@ func (x *CreateResources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResources.ProtoReflect.Descriptor instead.
 func (*CreateResources) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *CreateResources) GetStreams() []*NewStream {
@@ -7590,7 +7778,7 @@ type CreateStreams struct {
 
 func (x *CreateStreams) Reset() {
 	*x = CreateStreams{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7602,7 +7790,7 @@ func (x *CreateStreams) String() string {
 func (*CreateStreams) ProtoMessage() {}
 
 func (x *CreateStreams) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7615,7 +7803,7 @@ func (x *CreateStreams) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreams.ProtoReflect.Descriptor instead.
 func (*CreateStreams) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *CreateStreams) GetStreams() []*NewStream {
@@ -7636,7 +7824,7 @@ type CreateTenant struct {
 
 func (x *CreateTenant) Reset() {
 	*x = CreateTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7648,7 +7836,7 @@ func (x *CreateTenant) String() string {
 func (*CreateTenant) ProtoMessage() {}
 
 func (x *CreateTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7661,7 +7849,7 @@ func (x *CreateTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenant.ProtoReflect.Descriptor instead.
 func (*CreateTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *CreateTenant) GetName() string {
@@ -7695,7 +7883,7 @@ type CreateTopics struct {
 
 func (x *CreateTopics) Reset() {
 	*x = CreateTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7707,7 +7895,7 @@ func (x *CreateTopics) String() string {
 func (*CreateTopics) ProtoMessage() {}
 
 func (x *CreateTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7720,7 +7908,7 @@ func (x *CreateTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTopics.ProtoReflect.Descriptor instead.
 func (*CreateTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *CreateTopics) GetTopics() []*NewTopic {
@@ -7750,7 +7938,7 @@ type CreateUser struct {
 
 func (x *CreateUser) Reset() {
 	*x = CreateUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7762,7 +7950,7 @@ func (x *CreateUser) String() string {
 func (*CreateUser) ProtoMessage() {}
 
 func (x *CreateUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7775,7 +7963,7 @@ func (x *CreateUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUser.ProtoReflect.Descriptor instead.
 func (*CreateUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *CreateUser) GetUser() *User {
@@ -7825,7 +8013,7 @@ type DeleteCache struct {
 
 func (x *DeleteCache) Reset() {
 	*x = DeleteCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7837,7 +8025,7 @@ func (x *DeleteCache) String() string {
 func (*DeleteCache) ProtoMessage() {}
 
 func (x *DeleteCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7850,7 +8038,7 @@ func (x *DeleteCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCache.ProtoReflect.Descriptor instead.
 func (*DeleteCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *DeleteCache) GetTenant() string {
@@ -7890,7 +8078,7 @@ type DeleteGrouping struct {
 
 func (x *DeleteGrouping) Reset() {
 	*x = DeleteGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7902,7 +8090,7 @@ func (x *DeleteGrouping) String() string {
 func (*DeleteGrouping) ProtoMessage() {}
 
 func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7915,7 +8103,7 @@ func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGrouping.ProtoReflect.Descriptor instead.
 func (*DeleteGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *DeleteGrouping) GetGrouping() *Grouping {
@@ -7935,7 +8123,7 @@ type DeleteIssuer struct {
 
 func (x *DeleteIssuer) Reset() {
 	*x = DeleteIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7947,7 +8135,7 @@ func (x *DeleteIssuer) String() string {
 func (*DeleteIssuer) ProtoMessage() {}
 
 func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7960,7 +8148,7 @@ func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteIssuer.ProtoReflect.Descriptor instead.
 func (*DeleteIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *DeleteIssuer) GetTenant() string {
@@ -7987,7 +8175,7 @@ type DeleteNamespace struct {
 
 func (x *DeleteNamespace) Reset() {
 	*x = DeleteNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7999,7 +8187,7 @@ func (x *DeleteNamespace) String() string {
 func (*DeleteNamespace) ProtoMessage() {}
 
 func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8012,7 +8200,7 @@ func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespace.ProtoReflect.Descriptor instead.
 func (*DeleteNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *DeleteNamespace) GetTenant() string {
@@ -8038,7 +8226,7 @@ type DeletePolicy struct {
 
 func (x *DeletePolicy) Reset() {
 	*x = DeletePolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8050,7 +8238,7 @@ func (x *DeletePolicy) String() string {
 func (*DeletePolicy) ProtoMessage() {}
 
 func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8063,7 +8251,7 @@ func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePolicy.ProtoReflect.Descriptor instead.
 func (*DeletePolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *DeletePolicy) GetPolicy() *Policy {
@@ -8082,7 +8270,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8094,7 +8282,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8107,7 +8295,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *DeleteTenant) GetName() string {
@@ -8126,7 +8314,7 @@ type DeleteTopics struct {
 
 func (x *DeleteTopics) Reset() {
 	*x = DeleteTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8138,7 +8326,7 @@ func (x *DeleteTopics) String() string {
 func (*DeleteTopics) ProtoMessage() {}
 
 func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8151,7 +8339,7 @@ func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTopics.ProtoReflect.Descriptor instead.
 func (*DeleteTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *DeleteTopics) GetTopics() []*TopicRef {
@@ -8171,7 +8359,7 @@ type DeleteUser struct {
 
 func (x *DeleteUser) Reset() {
 	*x = DeleteUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8183,7 +8371,7 @@ func (x *DeleteUser) String() string {
 func (*DeleteUser) ProtoMessage() {}
 
 func (x *DeleteUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8196,7 +8384,7 @@ func (x *DeleteUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUser.ProtoReflect.Descriptor instead.
 func (*DeleteUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *DeleteUser) GetTenant() string {
@@ -8223,7 +8411,7 @@ type DrainNode struct {
 
 func (x *DrainNode) Reset() {
 	*x = DrainNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8235,7 +8423,7 @@ func (x *DrainNode) String() string {
 func (*DrainNode) ProtoMessage() {}
 
 func (x *DrainNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8248,7 +8436,7 @@ func (x *DrainNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNode.ProtoReflect.Descriptor instead.
 func (*DrainNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *DrainNode) GetId() string {
@@ -8274,7 +8462,7 @@ type FinalizeFeature struct {
 
 func (x *FinalizeFeature) Reset() {
 	*x = FinalizeFeature{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8286,7 +8474,7 @@ func (x *FinalizeFeature) String() string {
 func (*FinalizeFeature) ProtoMessage() {}
 
 func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8299,7 +8487,7 @@ func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeFeature.ProtoReflect.Descriptor instead.
 func (*FinalizeFeature) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *FinalizeFeature) GetFeature() uint32 {
@@ -8318,7 +8506,7 @@ type FinalizeMetadataVersion struct {
 
 func (x *FinalizeMetadataVersion) Reset() {
 	*x = FinalizeMetadataVersion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8330,7 +8518,7 @@ func (x *FinalizeMetadataVersion) String() string {
 func (*FinalizeMetadataVersion) ProtoMessage() {}
 
 func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8343,7 +8531,7 @@ func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeMetadataVersion.ProtoReflect.Descriptor instead.
 func (*FinalizeMetadataVersion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *FinalizeMetadataVersion) GetVersion() uint32 {
@@ -8367,7 +8555,7 @@ type InitializeTenant struct {
 
 func (x *InitializeTenant) Reset() {
 	*x = InitializeTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8379,7 +8567,7 @@ func (x *InitializeTenant) String() string {
 func (*InitializeTenant) ProtoMessage() {}
 
 func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8392,7 +8580,7 @@ func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitializeTenant.ProtoReflect.Descriptor instead.
 func (*InitializeTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *InitializeTenant) GetName() string {
@@ -8447,7 +8635,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8459,7 +8647,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8472,7 +8660,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *MoveShards) GetMoves() []*ShardMove {
@@ -8498,7 +8686,7 @@ type PausePlacement struct {
 
 func (x *PausePlacement) Reset() {
 	*x = PausePlacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8510,7 +8698,7 @@ func (x *PausePlacement) String() string {
 func (*PausePlacement) ProtoMessage() {}
 
 func (x *PausePlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8523,7 +8711,7 @@ func (x *PausePlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausePlacement.ProtoReflect.Descriptor instead.
 func (*PausePlacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *PausePlacement) GetPaused() bool {
@@ -8544,7 +8732,7 @@ type PlaceCache struct {
 
 func (x *PlaceCache) Reset() {
 	*x = PlaceCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8556,7 +8744,7 @@ func (x *PlaceCache) String() string {
 func (*PlaceCache) ProtoMessage() {}
 
 func (x *PlaceCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8569,7 +8757,7 @@ func (x *PlaceCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceCache.ProtoReflect.Descriptor instead.
 func (*PlaceCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *PlaceCache) GetTenant() string {
@@ -8602,7 +8790,7 @@ type PutGrouping struct {
 
 func (x *PutGrouping) Reset() {
 	*x = PutGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8614,7 +8802,7 @@ func (x *PutGrouping) String() string {
 func (*PutGrouping) ProtoMessage() {}
 
 func (x *PutGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8627,7 +8815,7 @@ func (x *PutGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutGrouping.ProtoReflect.Descriptor instead.
 func (*PutGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *PutGrouping) GetGrouping() *Grouping {
@@ -8648,7 +8836,7 @@ type PutIssuer struct {
 
 func (x *PutIssuer) Reset() {
 	*x = PutIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8660,7 +8848,7 @@ func (x *PutIssuer) String() string {
 func (*PutIssuer) ProtoMessage() {}
 
 func (x *PutIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8673,7 +8861,7 @@ func (x *PutIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutIssuer.ProtoReflect.Descriptor instead.
 func (*PutIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *PutIssuer) GetTenant() string {
@@ -8706,7 +8894,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8718,7 +8906,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8731,7 +8919,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *PutPolicy) GetPolicy() *Policy {
@@ -8751,7 +8939,7 @@ type PutSigningKey struct {
 
 func (x *PutSigningKey) Reset() {
 	*x = PutSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8763,7 +8951,7 @@ func (x *PutSigningKey) String() string {
 func (*PutSigningKey) ProtoMessage() {}
 
 func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8776,7 +8964,7 @@ func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSigningKey.ProtoReflect.Descriptor instead.
 func (*PutSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *PutSigningKey) GetTenant() string {
@@ -8802,7 +8990,7 @@ type ReassignPartitions struct {
 
 func (x *ReassignPartitions) Reset() {
 	*x = ReassignPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8814,7 +9002,7 @@ func (x *ReassignPartitions) String() string {
 func (*ReassignPartitions) ProtoMessage() {}
 
 func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8827,7 +9015,7 @@ func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReassignPartitions.ProtoReflect.Descriptor instead.
 func (*ReassignPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ReassignPartitions) GetChanges() []*Reassignment {
@@ -8851,7 +9039,7 @@ type RefreshLogin struct {
 
 func (x *RefreshLogin) Reset() {
 	*x = RefreshLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8863,7 +9051,7 @@ func (x *RefreshLogin) String() string {
 func (*RefreshLogin) ProtoMessage() {}
 
 func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8876,7 +9064,7 @@ func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshLogin.ProtoReflect.Descriptor instead.
 func (*RefreshLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *RefreshLogin) GetTenant() string {
@@ -8946,7 +9134,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8958,7 +9146,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8971,7 +9159,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *RegisterNode) GetId() string {
@@ -9104,7 +9292,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9116,7 +9304,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9129,7 +9317,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *RemoveNode) GetId() string {
@@ -9163,7 +9351,7 @@ type RevokeNode struct {
 
 func (x *RevokeNode) Reset() {
 	*x = RevokeNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9175,7 +9363,7 @@ func (x *RevokeNode) String() string {
 func (*RevokeNode) ProtoMessage() {}
 
 func (x *RevokeNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9188,7 +9376,7 @@ func (x *RevokeNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeNode.ProtoReflect.Descriptor instead.
 func (*RevokeNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *RevokeNode) GetId() string {
@@ -9215,7 +9403,7 @@ type ReportLostReplicas struct {
 
 func (x *ReportLostReplicas) Reset() {
 	*x = ReportLostReplicas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9227,7 +9415,7 @@ func (x *ReportLostReplicas) String() string {
 func (*ReportLostReplicas) ProtoMessage() {}
 
 func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9240,7 +9428,7 @@ func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLostReplicas.ProtoReflect.Descriptor instead.
 func (*ReportLostReplicas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *ReportLostReplicas) GetBroker() int32 {
@@ -9267,7 +9455,7 @@ type ReportMissingLogs struct {
 
 func (x *ReportMissingLogs) Reset() {
 	*x = ReportMissingLogs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9279,7 +9467,7 @@ func (x *ReportMissingLogs) String() string {
 func (*ReportMissingLogs) ProtoMessage() {}
 
 func (x *ReportMissingLogs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9292,7 +9480,7 @@ func (x *ReportMissingLogs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMissingLogs.ProtoReflect.Descriptor instead.
 func (*ReportMissingLogs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *ReportMissingLogs) GetBroker() int32 {
@@ -9319,7 +9507,7 @@ type MissingLog struct {
 
 func (x *MissingLog) Reset() {
 	*x = MissingLog{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9331,7 +9519,7 @@ func (x *MissingLog) String() string {
 func (*MissingLog) ProtoMessage() {}
 
 func (x *MissingLog) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9344,7 +9532,7 @@ func (x *MissingLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingLog.ProtoReflect.Descriptor instead.
 func (*MissingLog) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *MissingLog) GetShard() *ShardID {
@@ -9371,7 +9559,7 @@ type ReportLaterEpochs struct {
 
 func (x *ReportLaterEpochs) Reset() {
 	*x = ReportLaterEpochs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9383,7 +9571,7 @@ func (x *ReportLaterEpochs) String() string {
 func (*ReportLaterEpochs) ProtoMessage() {}
 
 func (x *ReportLaterEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9396,7 +9584,7 @@ func (x *ReportLaterEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLaterEpochs.ProtoReflect.Descriptor instead.
 func (*ReportLaterEpochs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *ReportLaterEpochs) GetBroker() int32 {
@@ -9423,7 +9611,7 @@ type LaterEpoch struct {
 
 func (x *LaterEpoch) Reset() {
 	*x = LaterEpoch{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9435,7 +9623,7 @@ func (x *LaterEpoch) String() string {
 func (*LaterEpoch) ProtoMessage() {}
 
 func (x *LaterEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9448,7 +9636,7 @@ func (x *LaterEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaterEpoch.ProtoReflect.Descriptor instead.
 func (*LaterEpoch) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *LaterEpoch) GetShard() *ShardID {
@@ -9475,7 +9663,7 @@ type RetireSigningKey struct {
 
 func (x *RetireSigningKey) Reset() {
 	*x = RetireSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9487,7 +9675,7 @@ func (x *RetireSigningKey) String() string {
 func (*RetireSigningKey) ProtoMessage() {}
 
 func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9500,7 +9688,7 @@ func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireSigningKey.ProtoReflect.Descriptor instead.
 func (*RetireSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *RetireSigningKey) GetTenant() string {
@@ -9526,7 +9714,7 @@ type RevokePrincipal struct {
 
 func (x *RevokePrincipal) Reset() {
 	*x = RevokePrincipal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9538,7 +9726,7 @@ func (x *RevokePrincipal) String() string {
 func (*RevokePrincipal) ProtoMessage() {}
 
 func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9551,7 +9739,7 @@ func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokePrincipal.ProtoReflect.Descriptor instead.
 func (*RevokePrincipal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *RevokePrincipal) GetRevocation() *Revocation {
@@ -9571,7 +9759,7 @@ type SetClientQuotas struct {
 
 func (x *SetClientQuotas) Reset() {
 	*x = SetClientQuotas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9583,7 +9771,7 @@ func (x *SetClientQuotas) String() string {
 func (*SetClientQuotas) ProtoMessage() {}
 
 func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9596,7 +9784,7 @@ func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClientQuotas.ProtoReflect.Descriptor instead.
 func (*SetClientQuotas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *SetClientQuotas) GetChanges() []*QuotaChange {
@@ -9627,7 +9815,7 @@ type SetGroupConfig struct {
 
 func (x *SetGroupConfig) Reset() {
 	*x = SetGroupConfig{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9639,7 +9827,7 @@ func (x *SetGroupConfig) String() string {
 func (*SetGroupConfig) ProtoMessage() {}
 
 func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9652,7 +9840,7 @@ func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGroupConfig.ProtoReflect.Descriptor instead.
 func (*SetGroupConfig) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *SetGroupConfig) GetTenant() string {
@@ -9708,7 +9896,7 @@ type DeadLetterGrant struct {
 
 func (x *DeadLetterGrant) Reset() {
 	*x = DeadLetterGrant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9720,7 +9908,7 @@ func (x *DeadLetterGrant) String() string {
 func (*DeadLetterGrant) ProtoMessage() {}
 
 func (x *DeadLetterGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9733,7 +9921,7 @@ func (x *DeadLetterGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterGrant.ProtoReflect.Descriptor instead.
 func (*DeadLetterGrant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *DeadLetterGrant) GetTopic() string {
@@ -9767,7 +9955,7 @@ type SetNodeSettings struct {
 
 func (x *SetNodeSettings) Reset() {
 	*x = SetNodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9779,7 +9967,7 @@ func (x *SetNodeSettings) String() string {
 func (*SetNodeSettings) ProtoMessage() {}
 
 func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9792,7 +9980,7 @@ func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeSettings.ProtoReflect.Descriptor instead.
 func (*SetNodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *SetNodeSettings) GetId() string {
@@ -9824,7 +10012,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9836,7 +10024,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9849,7 +10037,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *SetQuota) GetScope() *Scope {
@@ -9911,7 +10099,7 @@ type SetTopicConfigs struct {
 
 func (x *SetTopicConfigs) Reset() {
 	*x = SetTopicConfigs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9923,7 +10111,7 @@ func (x *SetTopicConfigs) String() string {
 func (*SetTopicConfigs) ProtoMessage() {}
 
 func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9936,7 +10124,7 @@ func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicConfigs.ProtoReflect.Descriptor instead.
 func (*SetTopicConfigs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *SetTopicConfigs) GetTopics() []*TopicConfigChange {
@@ -9964,7 +10152,7 @@ type SetTopicDefaults struct {
 
 func (x *SetTopicDefaults) Reset() {
 	*x = SetTopicDefaults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9976,7 +10164,7 @@ func (x *SetTopicDefaults) String() string {
 func (*SetTopicDefaults) ProtoMessage() {}
 
 func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9989,7 +10177,7 @@ func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicDefaults.ProtoReflect.Descriptor instead.
 func (*SetTopicDefaults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *SetTopicDefaults) GetChanges() []*ConfigChange {
@@ -10022,7 +10210,7 @@ type StartRebalance struct {
 
 func (x *StartRebalance) Reset() {
 	*x = StartRebalance{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10034,7 +10222,7 @@ func (x *StartRebalance) String() string {
 func (*StartRebalance) ProtoMessage() {}
 
 func (x *StartRebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10047,7 +10235,7 @@ func (x *StartRebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRebalance.ProtoReflect.Descriptor instead.
 func (*StartRebalance) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *StartRebalance) GetUnpin() bool {
@@ -10068,7 +10256,7 @@ type StopNode struct {
 
 func (x *StopNode) Reset() {
 	*x = StopNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10080,7 +10268,7 @@ func (x *StopNode) String() string {
 func (*StopNode) ProtoMessage() {}
 
 func (x *StopNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10093,7 +10281,7 @@ func (x *StopNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopNode.ProtoReflect.Descriptor instead.
 func (*StopNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *StopNode) GetBroker() int32 {
@@ -10127,7 +10315,7 @@ type ThrottleMoves struct {
 
 func (x *ThrottleMoves) Reset() {
 	*x = ThrottleMoves{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10139,7 +10327,7 @@ func (x *ThrottleMoves) String() string {
 func (*ThrottleMoves) ProtoMessage() {}
 
 func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10152,7 +10340,7 @@ func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleMoves.ProtoReflect.Descriptor instead.
 func (*ThrottleMoves) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *ThrottleMoves) GetBytesPerSecond() int64 {
@@ -10180,7 +10368,7 @@ type ThrottleNode struct {
 
 func (x *ThrottleNode) Reset() {
 	*x = ThrottleNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10192,7 +10380,7 @@ func (x *ThrottleNode) String() string {
 func (*ThrottleNode) ProtoMessage() {}
 
 func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10205,7 +10393,7 @@ func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleNode.ProtoReflect.Descriptor instead.
 func (*ThrottleNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *ThrottleNode) GetBroker() int32 {
@@ -10243,7 +10431,7 @@ type UpdateCache struct {
 
 func (x *UpdateCache) Reset() {
 	*x = UpdateCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10255,7 +10443,7 @@ func (x *UpdateCache) String() string {
 func (*UpdateCache) ProtoMessage() {}
 
 func (x *UpdateCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10268,7 +10456,7 @@ func (x *UpdateCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateCache.ProtoReflect.Descriptor instead.
 func (*UpdateCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *UpdateCache) GetTenant() string {
@@ -10328,7 +10516,7 @@ type UpdateStream struct {
 
 func (x *UpdateStream) Reset() {
 	*x = UpdateStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10340,7 +10528,7 @@ func (x *UpdateStream) String() string {
 func (*UpdateStream) ProtoMessage() {}
 
 func (x *UpdateStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10353,7 +10541,7 @@ func (x *UpdateStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStream.ProtoReflect.Descriptor instead.
 func (*UpdateStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *UpdateStream) GetStream() *TopicRef {
@@ -10420,7 +10608,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10432,7 +10620,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10445,7 +10633,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *Credential) GetId() string {
@@ -10516,7 +10704,7 @@ type PartitionChange struct {
 
 func (x *PartitionChange) Reset() {
 	*x = PartitionChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10528,7 +10716,7 @@ func (x *PartitionChange) String() string {
 func (*PartitionChange) ProtoMessage() {}
 
 func (x *PartitionChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10541,7 +10729,7 @@ func (x *PartitionChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionChange.ProtoReflect.Descriptor instead.
 func (*PartitionChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *PartitionChange) GetTopic() []byte {
@@ -10638,7 +10826,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10650,7 +10838,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10663,7 +10851,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{152}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *Login) GetTenant() string {
@@ -10740,7 +10928,7 @@ type NewPartitions struct {
 
 func (x *NewPartitions) Reset() {
 	*x = NewPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10752,7 +10940,7 @@ func (x *NewPartitions) String() string {
 func (*NewPartitions) ProtoMessage() {}
 
 func (x *NewPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10765,7 +10953,7 @@ func (x *NewPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewPartitions.ProtoReflect.Descriptor instead.
 func (*NewPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{153}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *NewPartitions) GetTopic() *TopicRef {
@@ -10807,7 +10995,7 @@ type NewStream struct {
 
 func (x *NewStream) Reset() {
 	*x = NewStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10819,7 +11007,7 @@ func (x *NewStream) String() string {
 func (*NewStream) ProtoMessage() {}
 
 func (x *NewStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10832,7 +11020,7 @@ func (x *NewStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewStream.ProtoReflect.Descriptor instead.
 func (*NewStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{154}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *NewStream) GetTopicRef() *TopicRef {
@@ -10921,7 +11109,7 @@ type NewCache struct {
 
 func (x *NewCache) Reset() {
 	*x = NewCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10933,7 +11121,7 @@ func (x *NewCache) String() string {
 func (*NewCache) ProtoMessage() {}
 
 func (x *NewCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10946,7 +11134,7 @@ func (x *NewCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCache.ProtoReflect.Descriptor instead.
 func (*NewCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{155}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *NewCache) GetTopicRef() *TopicRef {
@@ -11015,7 +11203,7 @@ type NewSigningKey struct {
 
 func (x *NewSigningKey) Reset() {
 	*x = NewSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11027,7 +11215,7 @@ func (x *NewSigningKey) String() string {
 func (*NewSigningKey) ProtoMessage() {}
 
 func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11040,7 +11228,7 @@ func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSigningKey.ProtoReflect.Descriptor instead.
 func (*NewSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{156}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *NewSigningKey) GetId() string {
@@ -11078,7 +11266,7 @@ type NewTopic struct {
 
 func (x *NewTopic) Reset() {
 	*x = NewTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11090,7 +11278,7 @@ func (x *NewTopic) String() string {
 func (*NewTopic) ProtoMessage() {}
 
 func (x *NewTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11103,7 +11291,7 @@ func (x *NewTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewTopic.ProtoReflect.Descriptor instead.
 func (*NewTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{157}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *NewTopic) GetId() []byte {
@@ -11208,7 +11396,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11220,7 +11408,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11233,7 +11421,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{158}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *User) GetTenant() string {
@@ -11269,7 +11457,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11281,7 +11469,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11294,7 +11482,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{159}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *Policy) GetTenant() string {
@@ -11336,7 +11524,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11348,7 +11536,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11361,7 +11549,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{160}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -11397,7 +11585,7 @@ type TopicRef struct {
 
 func (x *TopicRef) Reset() {
 	*x = TopicRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11409,7 +11597,7 @@ func (x *TopicRef) String() string {
 func (*TopicRef) ProtoMessage() {}
 
 func (x *TopicRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11422,7 +11610,7 @@ func (x *TopicRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRef.ProtoReflect.Descriptor instead.
 func (*TopicRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{161}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *TopicRef) GetId() []byte {
@@ -11470,7 +11658,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11482,7 +11670,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11495,7 +11683,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{162}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *Issuer) GetUrl() string {
@@ -11575,7 +11763,7 @@ type ShardMove struct {
 
 func (x *ShardMove) Reset() {
 	*x = ShardMove{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11587,7 +11775,7 @@ func (x *ShardMove) String() string {
 func (*ShardMove) ProtoMessage() {}
 
 func (x *ShardMove) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11600,7 +11788,7 @@ func (x *ShardMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMove.ProtoReflect.Descriptor instead.
 func (*ShardMove) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{163}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *ShardMove) GetTopic() []byte {
@@ -11655,7 +11843,7 @@ type MoveLimits struct {
 
 func (x *MoveLimits) Reset() {
 	*x = MoveLimits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11667,7 +11855,7 @@ func (x *MoveLimits) String() string {
 func (*MoveLimits) ProtoMessage() {}
 
 func (x *MoveLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11680,7 +11868,7 @@ func (x *MoveLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLimits.ProtoReflect.Descriptor instead.
 func (*MoveLimits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{164}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *MoveLimits) GetCluster() int64 {
@@ -11708,7 +11896,7 @@ type Reassignment struct {
 
 func (x *Reassignment) Reset() {
 	*x = Reassignment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11720,7 +11908,7 @@ func (x *Reassignment) String() string {
 func (*Reassignment) ProtoMessage() {}
 
 func (x *Reassignment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11733,7 +11921,7 @@ func (x *Reassignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reassignment.ProtoReflect.Descriptor instead.
 func (*Reassignment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *Reassignment) GetTopic() []byte {
@@ -11769,7 +11957,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11781,7 +11969,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11794,7 +11982,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{166}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *Revocation) GetTenant() string {
@@ -11835,7 +12023,7 @@ type QuotaChange struct {
 
 func (x *QuotaChange) Reset() {
 	*x = QuotaChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11847,7 +12035,7 @@ func (x *QuotaChange) String() string {
 func (*QuotaChange) ProtoMessage() {}
 
 func (x *QuotaChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11860,7 +12048,7 @@ func (x *QuotaChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaChange.ProtoReflect.Descriptor instead.
 func (*QuotaChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *QuotaChange) GetEntity() *QuotaEntity {
@@ -11888,7 +12076,7 @@ type ConfigChange struct {
 
 func (x *ConfigChange) Reset() {
 	*x = ConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11900,7 +12088,7 @@ func (x *ConfigChange) String() string {
 func (*ConfigChange) ProtoMessage() {}
 
 func (x *ConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11913,7 +12101,7 @@ func (x *ConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigChange.ProtoReflect.Descriptor instead.
 func (*ConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *ConfigChange) GetName() string {
@@ -11948,7 +12136,7 @@ type NodeSettings struct {
 
 func (x *NodeSettings) Reset() {
 	*x = NodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11960,7 +12148,7 @@ func (x *NodeSettings) String() string {
 func (*NodeSettings) ProtoMessage() {}
 
 func (x *NodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11973,7 +12161,7 @@ func (x *NodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSettings.ProtoReflect.Descriptor instead.
 func (*NodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *NodeSettings) GetRetentionMs() int64 {
@@ -12007,7 +12195,7 @@ type Scope struct {
 
 func (x *Scope) Reset() {
 	*x = Scope{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12019,7 +12207,7 @@ func (x *Scope) String() string {
 func (*Scope) ProtoMessage() {}
 
 func (x *Scope) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12032,7 +12220,7 @@ func (x *Scope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scope.ProtoReflect.Descriptor instead.
 func (*Scope) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{170}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *Scope) GetTenant() string {
@@ -12060,7 +12248,7 @@ type TopicConfigChange struct {
 
 func (x *TopicConfigChange) Reset() {
 	*x = TopicConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12072,7 +12260,7 @@ func (x *TopicConfigChange) String() string {
 func (*TopicConfigChange) ProtoMessage() {}
 
 func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12085,7 +12273,7 @@ func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicConfigChange.ProtoReflect.Descriptor instead.
 func (*TopicConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{171}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *TopicConfigChange) GetTopic() *TopicRef {
@@ -12119,7 +12307,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12131,7 +12319,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12144,7 +12332,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{172}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *Retention) GetMs() int64 {
@@ -12175,7 +12363,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12187,7 +12375,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12200,7 +12388,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{173}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *Result) GetVersion() uint64 {
@@ -12256,7 +12444,7 @@ type QuotaEntity struct {
 
 func (x *QuotaEntity) Reset() {
 	*x = QuotaEntity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12268,7 +12456,7 @@ func (x *QuotaEntity) String() string {
 func (*QuotaEntity) ProtoMessage() {}
 
 func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12281,7 +12469,7 @@ func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaEntity.ProtoReflect.Descriptor instead.
 func (*QuotaEntity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{174}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *QuotaEntity) GetTenant() string {
@@ -12315,7 +12503,7 @@ type RateChange struct {
 
 func (x *RateChange) Reset() {
 	*x = RateChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12327,7 +12515,7 @@ func (x *RateChange) String() string {
 func (*RateChange) ProtoMessage() {}
 
 func (x *RateChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12340,7 +12528,7 @@ func (x *RateChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateChange.ProtoReflect.Descriptor instead.
 func (*RateChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{175}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *RateChange) GetRate() uint32 {
@@ -12369,7 +12557,7 @@ type ItemResult struct {
 
 func (x *ItemResult) Reset() {
 	*x = ItemResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12381,7 +12569,7 @@ func (x *ItemResult) String() string {
 func (*ItemResult) ProtoMessage() {}
 
 func (x *ItemResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12394,7 +12582,7 @@ func (x *ItemResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemResult.ProtoReflect.Descriptor instead.
 func (*ItemResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{176}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *ItemResult) GetErr() *Error {
@@ -12457,7 +12645,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12469,7 +12657,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12482,7 +12670,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{177}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *Node) GetId() string {
@@ -12663,7 +12851,7 @@ type QuotaName struct {
 
 func (x *QuotaName) Reset() {
 	*x = QuotaName{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12675,7 +12863,7 @@ func (x *QuotaName) String() string {
 func (*QuotaName) ProtoMessage() {}
 
 func (x *QuotaName) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12688,7 +12876,7 @@ func (x *QuotaName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaName.ProtoReflect.Descriptor instead.
 func (*QuotaName) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{178}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *QuotaName) GetKind() uint32 {
@@ -12728,7 +12916,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12740,7 +12928,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12753,7 +12941,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *Topic) GetId() []byte {
@@ -12879,7 +13067,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12891,7 +13079,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12904,7 +13092,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{180}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *Cache) GetId() []byte {
@@ -12991,7 +13179,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13003,7 +13191,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13016,7 +13204,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{181}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *Partition) GetLeader() int32 {
@@ -13080,7 +13268,7 @@ type Transient struct {
 
 func (x *Transient) Reset() {
 	*x = Transient{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13092,7 +13280,7 @@ func (x *Transient) String() string {
 func (*Transient) ProtoMessage() {}
 
 func (x *Transient) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13105,7 +13293,7 @@ func (x *Transient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transient.ProtoReflect.Descriptor instead.
 func (*Transient) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{182}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *Transient) GetTarget() []int32 {
@@ -13196,7 +13384,7 @@ type Replacement struct {
 
 func (x *Replacement) Reset() {
 	*x = Replacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13208,7 +13396,7 @@ func (x *Replacement) String() string {
 func (*Replacement) ProtoMessage() {}
 
 func (x *Replacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13221,7 +13409,7 @@ func (x *Replacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replacement.ProtoReflect.Descriptor instead.
 func (*Replacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{183}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *Replacement) GetBroker() int32 {
@@ -13256,7 +13444,7 @@ type MirrorReport struct {
 
 func (x *MirrorReport) Reset() {
 	*x = MirrorReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13268,7 +13456,7 @@ func (x *MirrorReport) String() string {
 func (*MirrorReport) ProtoMessage() {}
 
 func (x *MirrorReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13281,7 +13469,7 @@ func (x *MirrorReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorReport.ProtoReflect.Descriptor instead.
 func (*MirrorReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{184}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *MirrorReport) GetShards() []*MirrorShardStatus {
@@ -13319,7 +13507,7 @@ type WaitingGroup struct {
 
 func (x *WaitingGroup) Reset() {
 	*x = WaitingGroup{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13331,7 +13519,7 @@ func (x *WaitingGroup) String() string {
 func (*WaitingGroup) ProtoMessage() {}
 
 func (x *WaitingGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13344,7 +13532,7 @@ func (x *WaitingGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitingGroup.ProtoReflect.Descriptor instead.
 func (*WaitingGroup) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{185}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *WaitingGroup) GetMirror() string {
@@ -13405,7 +13593,7 @@ type CopiedGroup struct {
 
 func (x *CopiedGroup) Reset() {
 	*x = CopiedGroup{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13417,7 +13605,7 @@ func (x *CopiedGroup) String() string {
 func (*CopiedGroup) ProtoMessage() {}
 
 func (x *CopiedGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13430,7 +13618,7 @@ func (x *CopiedGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroup.ProtoReflect.Descriptor instead.
 func (*CopiedGroup) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{186}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *CopiedGroup) GetTenant() string {
@@ -13500,7 +13688,7 @@ type CopyResult struct {
 
 func (x *CopyResult) Reset() {
 	*x = CopyResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13512,7 +13700,7 @@ func (x *CopyResult) String() string {
 func (*CopyResult) ProtoMessage() {}
 
 func (x *CopyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13525,7 +13713,7 @@ func (x *CopyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyResult.ProtoReflect.Descriptor instead.
 func (*CopyResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{187}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *CopyResult) GetFollowed() int64 {
@@ -13559,7 +13747,7 @@ type CopiedGroupsQuery struct {
 
 func (x *CopiedGroupsQuery) Reset() {
 	*x = CopiedGroupsQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13571,7 +13759,7 @@ func (x *CopiedGroupsQuery) String() string {
 func (*CopiedGroupsQuery) ProtoMessage() {}
 
 func (x *CopiedGroupsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13584,7 +13772,7 @@ func (x *CopiedGroupsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroupsQuery.ProtoReflect.Descriptor instead.
 func (*CopiedGroupsQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{188}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *CopiedGroupsQuery) GetTenant() string {
@@ -13610,7 +13798,7 @@ type CopiedGroupList struct {
 
 func (x *CopiedGroupList) Reset() {
 	*x = CopiedGroupList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13622,7 +13810,7 @@ func (x *CopiedGroupList) String() string {
 func (*CopiedGroupList) ProtoMessage() {}
 
 func (x *CopiedGroupList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13635,7 +13823,7 @@ func (x *CopiedGroupList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroupList.ProtoReflect.Descriptor instead.
 func (*CopiedGroupList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{189}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *CopiedGroupList) GetGroups() []*CopiedGroupTopics {
@@ -13657,7 +13845,7 @@ type CopiedGroupTopics struct {
 
 func (x *CopiedGroupTopics) Reset() {
 	*x = CopiedGroupTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13669,7 +13857,7 @@ func (x *CopiedGroupTopics) String() string {
 func (*CopiedGroupTopics) ProtoMessage() {}
 
 func (x *CopiedGroupTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13682,7 +13870,7 @@ func (x *CopiedGroupTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroupTopics.ProtoReflect.Descriptor instead.
 func (*CopiedGroupTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{190}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *CopiedGroupTopics) GetName() string {
@@ -13722,7 +13910,7 @@ type QueueFollowResult struct {
 
 func (x *QueueFollowResult) Reset() {
 	*x = QueueFollowResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13734,7 +13922,7 @@ func (x *QueueFollowResult) String() string {
 func (*QueueFollowResult) ProtoMessage() {}
 
 func (x *QueueFollowResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13747,7 +13935,7 @@ func (x *QueueFollowResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueFollowResult.ProtoReflect.Descriptor instead.
 func (*QueueFollowResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{191}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *QueueFollowResult) GetIsLocal() bool {
@@ -13767,7 +13955,7 @@ type WrittenTopic struct {
 
 func (x *WrittenTopic) Reset() {
 	*x = WrittenTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13779,7 +13967,7 @@ func (x *WrittenTopic) String() string {
 func (*WrittenTopic) ProtoMessage() {}
 
 func (x *WrittenTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13792,7 +13980,7 @@ func (x *WrittenTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WrittenTopic.ProtoReflect.Descriptor instead.
 func (*WrittenTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{192}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *WrittenTopic) GetTopic() string {
@@ -13820,7 +14008,7 @@ type CopiedOffset struct {
 
 func (x *CopiedOffset) Reset() {
 	*x = CopiedOffset{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13832,7 +14020,7 @@ func (x *CopiedOffset) String() string {
 func (*CopiedOffset) ProtoMessage() {}
 
 func (x *CopiedOffset) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13845,7 +14033,7 @@ func (x *CopiedOffset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedOffset.ProtoReflect.Descriptor instead.
 func (*CopiedOffset) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{193}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *CopiedOffset) GetShard() *ShardID {
@@ -13880,7 +14068,7 @@ type AppliedSnapshot struct {
 
 func (x *AppliedSnapshot) Reset() {
 	*x = AppliedSnapshot{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13892,7 +14080,7 @@ func (x *AppliedSnapshot) String() string {
 func (*AppliedSnapshot) ProtoMessage() {}
 
 func (x *AppliedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13905,7 +14093,7 @@ func (x *AppliedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedSnapshot.ProtoReflect.Descriptor instead.
 func (*AppliedSnapshot) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{194}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *AppliedSnapshot) GetAdmit() []*WaitingGroup {
@@ -13948,7 +14136,7 @@ type MirrorShardStatus struct {
 
 func (x *MirrorShardStatus) Reset() {
 	*x = MirrorShardStatus{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13960,7 +14148,7 @@ func (x *MirrorShardStatus) String() string {
 func (*MirrorShardStatus) ProtoMessage() {}
 
 func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13973,7 +14161,7 @@ func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorShardStatus.ProtoReflect.Descriptor instead.
 func (*MirrorShardStatus) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{195}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *MirrorShardStatus) GetShard() *ShardID {
@@ -14088,7 +14276,7 @@ type MirrorDiscovery struct {
 
 func (x *MirrorDiscovery) Reset() {
 	*x = MirrorDiscovery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14100,7 +14288,7 @@ func (x *MirrorDiscovery) String() string {
 func (*MirrorDiscovery) ProtoMessage() {}
 
 func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14113,7 +14301,7 @@ func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorDiscovery.ProtoReflect.Descriptor instead.
 func (*MirrorDiscovery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{196}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *MirrorDiscovery) GetMirror() string {
@@ -14316,7 +14504,7 @@ type MirrorNote struct {
 
 func (x *MirrorNote) Reset() {
 	*x = MirrorNote{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14328,7 +14516,7 @@ func (x *MirrorNote) String() string {
 func (*MirrorNote) ProtoMessage() {}
 
 func (x *MirrorNote) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14341,7 +14529,7 @@ func (x *MirrorNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorNote.ProtoReflect.Descriptor instead.
 func (*MirrorNote) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{197}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *MirrorNote) GetTopic() string {
@@ -14376,7 +14564,7 @@ type MirrorSkipped struct {
 
 func (x *MirrorSkipped) Reset() {
 	*x = MirrorSkipped{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14388,7 +14576,7 @@ func (x *MirrorSkipped) String() string {
 func (*MirrorSkipped) ProtoMessage() {}
 
 func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14401,7 +14589,7 @@ func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSkipped.ProtoReflect.Descriptor instead.
 func (*MirrorSkipped) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{198}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *MirrorSkipped) GetTopic() string {
@@ -14436,7 +14624,7 @@ type PutMirror struct {
 
 func (x *PutMirror) Reset() {
 	*x = PutMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14448,7 +14636,7 @@ func (x *PutMirror) String() string {
 func (*PutMirror) ProtoMessage() {}
 
 func (x *PutMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14461,7 +14649,7 @@ func (x *PutMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutMirror.ProtoReflect.Descriptor instead.
 func (*PutMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{199}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *PutMirror) GetMirror() *Mirror {
@@ -14497,7 +14685,7 @@ type StopMirror struct {
 
 func (x *StopMirror) Reset() {
 	*x = StopMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14509,7 +14697,7 @@ func (x *StopMirror) String() string {
 func (*StopMirror) ProtoMessage() {}
 
 func (x *StopMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14522,7 +14710,7 @@ func (x *StopMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopMirror.ProtoReflect.Descriptor instead.
 func (*StopMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{200}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *StopMirror) GetName() string {
@@ -14562,7 +14750,7 @@ type CancelPromotion struct {
 
 func (x *CancelPromotion) Reset() {
 	*x = CancelPromotion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14574,7 +14762,7 @@ func (x *CancelPromotion) String() string {
 func (*CancelPromotion) ProtoMessage() {}
 
 func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14587,7 +14775,7 @@ func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelPromotion.ProtoReflect.Descriptor instead.
 func (*CancelPromotion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{201}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *CancelPromotion) GetName() string {
@@ -14609,7 +14797,7 @@ type EndPromotion struct {
 
 func (x *EndPromotion) Reset() {
 	*x = EndPromotion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14621,7 +14809,7 @@ func (x *EndPromotion) String() string {
 func (*EndPromotion) ProtoMessage() {}
 
 func (x *EndPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14634,7 +14822,7 @@ func (x *EndPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndPromotion.ProtoReflect.Descriptor instead.
 func (*EndPromotion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{202}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *EndPromotion) GetName() string {
@@ -14675,7 +14863,7 @@ type EndSchemaImport struct {
 
 func (x *EndSchemaImport) Reset() {
 	*x = EndSchemaImport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14687,7 +14875,7 @@ func (x *EndSchemaImport) String() string {
 func (*EndSchemaImport) ProtoMessage() {}
 
 func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14700,7 +14888,7 @@ func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndSchemaImport.ProtoReflect.Descriptor instead.
 func (*EndSchemaImport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{203}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *EndSchemaImport) GetName() string {
@@ -14731,7 +14919,7 @@ type Cutover struct {
 
 func (x *Cutover) Reset() {
 	*x = Cutover{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14743,7 +14931,7 @@ func (x *Cutover) String() string {
 func (*Cutover) ProtoMessage() {}
 
 func (x *Cutover) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14756,7 +14944,7 @@ func (x *Cutover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cutover.ProtoReflect.Descriptor instead.
 func (*Cutover) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{204}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *Cutover) GetPromoteByMs() int64 {
@@ -14812,7 +15000,7 @@ type MirrorRegistry struct {
 
 func (x *MirrorRegistry) Reset() {
 	*x = MirrorRegistry{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14824,7 +15012,7 @@ func (x *MirrorRegistry) String() string {
 func (*MirrorRegistry) ProtoMessage() {}
 
 func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14837,7 +15025,7 @@ func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorRegistry.ProtoReflect.Descriptor instead.
 func (*MirrorRegistry) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{205}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *MirrorRegistry) GetUrl() string {
@@ -14885,7 +15073,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14897,7 +15085,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14910,7 +15098,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{206}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *Mirror) GetName() string {
@@ -15044,7 +15232,7 @@ type MirrorSource struct {
 
 func (x *MirrorSource) Reset() {
 	*x = MirrorSource{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15056,7 +15244,7 @@ func (x *MirrorSource) String() string {
 func (*MirrorSource) ProtoMessage() {}
 
 func (x *MirrorSource) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15069,7 +15257,7 @@ func (x *MirrorSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSource.ProtoReflect.Descriptor instead.
 func (*MirrorSource) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{207}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *MirrorSource) GetAddrs() []string {
@@ -15159,7 +15347,7 @@ type PauseMirror struct {
 
 func (x *PauseMirror) Reset() {
 	*x = PauseMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15171,7 +15359,7 @@ func (x *PauseMirror) String() string {
 func (*PauseMirror) ProtoMessage() {}
 
 func (x *PauseMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15184,7 +15372,7 @@ func (x *PauseMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseMirror.ProtoReflect.Descriptor instead.
 func (*PauseMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{208}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *PauseMirror) GetName() string {
@@ -15212,7 +15400,7 @@ type DeleteMirror struct {
 
 func (x *DeleteMirror) Reset() {
 	*x = DeleteMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15224,7 +15412,7 @@ func (x *DeleteMirror) String() string {
 func (*DeleteMirror) ProtoMessage() {}
 
 func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15237,7 +15425,7 @@ func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMirror.ProtoReflect.Descriptor instead.
 func (*DeleteMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{209}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *DeleteMirror) GetName() string {
@@ -15274,7 +15462,7 @@ type SyncMirror struct {
 
 func (x *SyncMirror) Reset() {
 	*x = SyncMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15286,7 +15474,7 @@ func (x *SyncMirror) String() string {
 func (*SyncMirror) ProtoMessage() {}
 
 func (x *SyncMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15299,7 +15487,7 @@ func (x *SyncMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirror.ProtoReflect.Descriptor instead.
 func (*SyncMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{210}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *SyncMirror) GetName() string {
@@ -15352,7 +15540,7 @@ type SourceTopic struct {
 
 func (x *SourceTopic) Reset() {
 	*x = SourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15364,7 +15552,7 @@ func (x *SourceTopic) String() string {
 func (*SourceTopic) ProtoMessage() {}
 
 func (x *SourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15377,7 +15565,7 @@ func (x *SourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceTopic.ProtoReflect.Descriptor instead.
 func (*SourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{211}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *SourceTopic) GetId() []byte {
@@ -15443,7 +15631,7 @@ type NewSourceTopic struct {
 
 func (x *NewSourceTopic) Reset() {
 	*x = NewSourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15455,7 +15643,7 @@ func (x *NewSourceTopic) String() string {
 func (*NewSourceTopic) ProtoMessage() {}
 
 func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15468,7 +15656,7 @@ func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSourceTopic.ProtoReflect.Descriptor instead.
 func (*NewSourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{212}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *NewSourceTopic) GetName() string {
@@ -15523,7 +15711,7 @@ type ReportTierStore struct {
 
 func (x *ReportTierStore) Reset() {
 	*x = ReportTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15535,7 +15723,7 @@ func (x *ReportTierStore) String() string {
 func (*ReportTierStore) ProtoMessage() {}
 
 func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15548,7 +15736,7 @@ func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTierStore.ProtoReflect.Descriptor instead.
 func (*ReportTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{213}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *ReportTierStore) GetBroker() int32 {
@@ -15576,7 +15764,7 @@ type RecordCommits struct {
 
 func (x *RecordCommits) Reset() {
 	*x = RecordCommits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15588,7 +15776,7 @@ func (x *RecordCommits) String() string {
 func (*RecordCommits) ProtoMessage() {}
 
 func (x *RecordCommits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15601,7 +15789,7 @@ func (x *RecordCommits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordCommits.ProtoReflect.Descriptor instead.
 func (*RecordCommits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{214}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *RecordCommits) GetTopic() []byte {
@@ -15640,7 +15828,7 @@ type ClaimTierStore struct {
 
 func (x *ClaimTierStore) Reset() {
 	*x = ClaimTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15652,7 +15840,7 @@ func (x *ClaimTierStore) String() string {
 func (*ClaimTierStore) ProtoMessage() {}
 
 func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15665,7 +15853,7 @@ func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimTierStore.ProtoReflect.Descriptor instead.
 func (*ClaimTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{215}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *ClaimTierStore) GetBroker() int32 {
@@ -15730,7 +15918,7 @@ type UpdateTier struct {
 
 func (x *UpdateTier) Reset() {
 	*x = UpdateTier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15742,7 +15930,7 @@ func (x *UpdateTier) String() string {
 func (*UpdateTier) ProtoMessage() {}
 
 func (x *UpdateTier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15755,7 +15943,7 @@ func (x *UpdateTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateTier.ProtoReflect.Descriptor instead.
 func (*UpdateTier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{216}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *UpdateTier) GetShard() *ShardID {
@@ -15802,7 +15990,7 @@ type FinishTierDeletion struct {
 
 func (x *FinishTierDeletion) Reset() {
 	*x = FinishTierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15814,7 +16002,7 @@ func (x *FinishTierDeletion) String() string {
 func (*FinishTierDeletion) ProtoMessage() {}
 
 func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15827,7 +16015,7 @@ func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishTierDeletion.ProtoReflect.Descriptor instead.
 func (*FinishTierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{217}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *FinishTierDeletion) GetTierDeletion() *TierDeletion {
@@ -15858,7 +16046,7 @@ type Tier struct {
 
 func (x *Tier) Reset() {
 	*x = Tier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15870,7 +16058,7 @@ func (x *Tier) String() string {
 func (*Tier) ProtoMessage() {}
 
 func (x *Tier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15883,7 +16071,7 @@ func (x *Tier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tier.ProtoReflect.Descriptor instead.
 func (*Tier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{218}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *Tier) GetGeneration() uint64 {
@@ -15987,7 +16175,7 @@ type EpochStart struct {
 
 func (x *EpochStart) Reset() {
 	*x = EpochStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15999,7 +16187,7 @@ func (x *EpochStart) String() string {
 func (*EpochStart) ProtoMessage() {}
 
 func (x *EpochStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16012,7 +16200,7 @@ func (x *EpochStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochStart.ProtoReflect.Descriptor instead.
 func (*EpochStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{219}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *EpochStart) GetEpoch() int32 {
@@ -16039,7 +16227,7 @@ type TakeoverStart struct {
 
 func (x *TakeoverStart) Reset() {
 	*x = TakeoverStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16051,7 +16239,7 @@ func (x *TakeoverStart) String() string {
 func (*TakeoverStart) ProtoMessage() {}
 
 func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16064,7 +16252,7 @@ func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeoverStart.ProtoReflect.Descriptor instead.
 func (*TakeoverStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{220}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{223}
 }
 
 func (x *TakeoverStart) GetTakeover() uint32 {
@@ -16092,7 +16280,7 @@ type TierStore struct {
 
 func (x *TierStore) Reset() {
 	*x = TierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16104,7 +16292,7 @@ func (x *TierStore) String() string {
 func (*TierStore) ProtoMessage() {}
 
 func (x *TierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16117,7 +16305,7 @@ func (x *TierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStore.ProtoReflect.Descriptor instead.
 func (*TierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{221}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *TierStore) GetId() string {
@@ -16154,7 +16342,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16166,7 +16354,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16179,7 +16367,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{222}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *Claim) GetTakeover() uint32 {
@@ -16227,7 +16415,7 @@ type TierDeletion struct {
 
 func (x *TierDeletion) Reset() {
 	*x = TierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16239,7 +16427,7 @@ func (x *TierDeletion) String() string {
 func (*TierDeletion) ProtoMessage() {}
 
 func (x *TierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16252,7 +16440,7 @@ func (x *TierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierDeletion.ProtoReflect.Descriptor instead.
 func (*TierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{223}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *TierDeletion) GetTopic() []byte {
@@ -16287,7 +16475,7 @@ type ReportMirroredShard struct {
 
 func (x *ReportMirroredShard) Reset() {
 	*x = ReportMirroredShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16299,7 +16487,7 @@ func (x *ReportMirroredShard) String() string {
 func (*ReportMirroredShard) ProtoMessage() {}
 
 func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16312,7 +16500,7 @@ func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirroredShard.ProtoReflect.Descriptor instead.
 func (*ReportMirroredShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{224}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *ReportMirroredShard) GetBroker() int32 {
@@ -16395,7 +16583,7 @@ type AbortedTransaction struct {
 
 func (x *AbortedTransaction) Reset() {
 	*x = AbortedTransaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16407,7 +16595,7 @@ func (x *AbortedTransaction) String() string {
 func (*AbortedTransaction) ProtoMessage() {}
 
 func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16420,7 +16608,7 @@ func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortedTransaction.ProtoReflect.Descriptor instead.
 func (*AbortedTransaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{225}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *AbortedTransaction) GetProducerId() int64 {
@@ -16447,7 +16635,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16459,7 +16647,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16499,7 +16687,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16511,7 +16699,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16558,7 +16746,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16570,7 +16758,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16659,7 +16847,7 @@ type CacheRequest_CallWithSteps struct {
 
 func (x *CacheRequest_CallWithSteps) Reset() {
 	*x = CacheRequest_CallWithSteps{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16671,7 +16859,7 @@ func (x *CacheRequest_CallWithSteps) String() string {
 func (*CacheRequest_CallWithSteps) ProtoMessage() {}
 
 func (x *CacheRequest_CallWithSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16712,7 +16900,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16724,7 +16912,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16779,7 +16967,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16791,7 +16979,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16889,7 +17077,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16901,7 +17089,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16955,7 +17143,7 @@ type HTTPRequest_RecordID struct {
 
 func (x *HTTPRequest_RecordID) Reset() {
 	*x = HTTPRequest_RecordID{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16967,7 +17155,7 @@ func (x *HTTPRequest_RecordID) String() string {
 func (*HTTPRequest_RecordID) ProtoMessage() {}
 
 func (x *HTTPRequest_RecordID) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17008,7 +17196,7 @@ type HTTPRequest_Delivery struct {
 
 func (x *HTTPRequest_Delivery) Reset() {
 	*x = HTTPRequest_Delivery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17020,7 +17208,7 @@ func (x *HTTPRequest_Delivery) String() string {
 func (*HTTPRequest_Delivery) ProtoMessage() {}
 
 func (x *HTTPRequest_Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17081,13 +17269,15 @@ type HTTPRequest_Operation struct {
 	State           *string                 `protobuf:"bytes,303,opt,name=state" json:"state,omitempty"`
 	Ids             []*HTTPRequest_RecordID `protobuf:"bytes,310,rep,name=ids" json:"ids,omitempty"`
 	KeepTimestamps  *bool                   `protobuf:"varint,311,opt,name=keep_timestamps,json=keepTimestamps" json:"keep_timestamps,omitempty"`
+	Schedule        *ScheduleDefinition     `protobuf:"bytes,330,opt,name=schedule" json:"schedule,omitempty"`
+	AuthorAccess    *string                 `protobuf:"bytes,331,opt,name=author_access,json=authorAccess" json:"author_access,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *HTTPRequest_Operation) Reset() {
 	*x = HTTPRequest_Operation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17099,7 +17289,7 @@ func (x *HTTPRequest_Operation) String() string {
 func (*HTTPRequest_Operation) ProtoMessage() {}
 
 func (x *HTTPRequest_Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17269,6 +17459,20 @@ func (x *HTTPRequest_Operation) GetKeepTimestamps() bool {
 	return false
 }
 
+func (x *HTTPRequest_Operation) GetSchedule() *ScheduleDefinition {
+	if x != nil {
+		return x.Schedule
+	}
+	return nil
+}
+
+func (x *HTTPRequest_Operation) GetAuthorAccess() string {
+	if x != nil && x.AuthorAccess != nil {
+		return *x.AuthorAccess
+	}
+	return ""
+}
+
 type HTTPResult_RecordOutcome struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Err           *Error                 `protobuf:"bytes,300,opt,name=err" json:"err,omitempty"`
@@ -17281,7 +17485,7 @@ type HTTPResult_RecordOutcome struct {
 
 func (x *HTTPResult_RecordOutcome) Reset() {
 	*x = HTTPResult_RecordOutcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17293,7 +17497,7 @@ func (x *HTTPResult_RecordOutcome) String() string {
 func (*HTTPResult_RecordOutcome) ProtoMessage() {}
 
 func (x *HTTPResult_RecordOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17346,7 +17550,7 @@ type HTTPResult_Outcome struct {
 
 func (x *HTTPResult_Outcome) Reset() {
 	*x = HTTPResult_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17358,7 +17562,7 @@ func (x *HTTPResult_Outcome) String() string {
 func (*HTTPResult_Outcome) ProtoMessage() {}
 
 func (x *HTTPResult_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17391,7 +17595,7 @@ type ActionQuery_Position struct {
 
 func (x *ActionQuery_Position) Reset() {
 	*x = ActionQuery_Position{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17403,7 +17607,7 @@ func (x *ActionQuery_Position) String() string {
 func (*ActionQuery_Position) ProtoMessage() {}
 
 func (x *ActionQuery_Position) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17443,7 +17647,7 @@ type ActionState_RecordCount struct {
 
 func (x *ActionState_RecordCount) Reset() {
 	*x = ActionState_RecordCount{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17455,7 +17659,7 @@ func (x *ActionState_RecordCount) String() string {
 func (*ActionState_RecordCount) ProtoMessage() {}
 
 func (x *ActionState_RecordCount) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17502,7 +17706,7 @@ type ActionState_Queue struct {
 
 func (x *ActionState_Queue) Reset() {
 	*x = ActionState_Queue{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17514,7 +17718,7 @@ func (x *ActionState_Queue) String() string {
 func (*ActionState_Queue) ProtoMessage() {}
 
 func (x *ActionState_Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17605,7 +17809,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17617,7 +17821,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17672,7 +17876,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17684,7 +17888,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17731,7 +17935,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17743,7 +17947,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17788,7 +17992,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17800,7 +18004,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17875,7 +18079,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17887,7 +18091,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17931,7 +18135,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17943,7 +18147,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18001,6 +18205,134 @@ func (x *ResolveRequest_Transaction) GetStart() int64 {
 	return 0
 }
 
+type ScheduleDefinition_Timing struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	HasAt         *bool                  `protobuf:"varint,330,opt,name=has_at,json=hasAt" json:"has_at,omitempty"`
+	AtMs          *int64                 `protobuf:"varint,331,opt,name=at_ms,json=atMs" json:"at_ms,omitempty"`
+	EveryMs       *int64                 `protobuf:"varint,332,opt,name=every_ms,json=everyMs" json:"every_ms,omitempty"`
+	Cron          *string                `protobuf:"bytes,333,opt,name=cron" json:"cron,omitempty"`
+	TimeZone      *string                `protobuf:"bytes,334,opt,name=time_zone,json=timeZone" json:"time_zone,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduleDefinition_Timing) Reset() {
+	*x = ScheduleDefinition_Timing{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduleDefinition_Timing) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduleDefinition_Timing) ProtoMessage() {}
+
+func (x *ScheduleDefinition_Timing) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduleDefinition_Timing.ProtoReflect.Descriptor instead.
+func (*ScheduleDefinition_Timing) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69, 0}
+}
+
+func (x *ScheduleDefinition_Timing) GetHasAt() bool {
+	if x != nil && x.HasAt != nil {
+		return *x.HasAt
+	}
+	return false
+}
+
+func (x *ScheduleDefinition_Timing) GetAtMs() int64 {
+	if x != nil && x.AtMs != nil {
+		return *x.AtMs
+	}
+	return 0
+}
+
+func (x *ScheduleDefinition_Timing) GetEveryMs() int64 {
+	if x != nil && x.EveryMs != nil {
+		return *x.EveryMs
+	}
+	return 0
+}
+
+func (x *ScheduleDefinition_Timing) GetCron() string {
+	if x != nil && x.Cron != nil {
+		return *x.Cron
+	}
+	return ""
+}
+
+func (x *ScheduleDefinition_Timing) GetTimeZone() string {
+	if x != nil && x.TimeZone != nil {
+		return *x.TimeZone
+	}
+	return ""
+}
+
+type ScheduleDefinition_Header struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           []byte                 `protobuf:"bytes,330,opt,name=key" json:"key,omitempty"`
+	Value         []byte                 `protobuf:"bytes,331,opt,name=value" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduleDefinition_Header) Reset() {
+	*x = ScheduleDefinition_Header{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduleDefinition_Header) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduleDefinition_Header) ProtoMessage() {}
+
+func (x *ScheduleDefinition_Header) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduleDefinition_Header.ProtoReflect.Descriptor instead.
+func (*ScheduleDefinition_Header) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69, 1}
+}
+
+func (x *ScheduleDefinition_Header) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *ScheduleDefinition_Header) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
 type LagResponse_Point struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Records       *int64                 `protobuf:"varint,1,opt,name=records" json:"records,omitempty"`
@@ -18011,7 +18343,7 @@ type LagResponse_Point struct {
 
 func (x *LagResponse_Point) Reset() {
 	*x = LagResponse_Point{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18023,7 +18355,7 @@ func (x *LagResponse_Point) String() string {
 func (*LagResponse_Point) ProtoMessage() {}
 
 func (x *LagResponse_Point) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18036,7 +18368,7 @@ func (x *LagResponse_Point) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagResponse_Point.ProtoReflect.Descriptor instead.
 func (*LagResponse_Point) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85, 0}
 }
 
 func (x *LagResponse_Point) GetRecords() int64 {
@@ -18063,7 +18395,7 @@ type LagResponse_Series struct {
 
 func (x *LagResponse_Series) Reset() {
 	*x = LagResponse_Series{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18075,7 +18407,7 @@ func (x *LagResponse_Series) String() string {
 func (*LagResponse_Series) ProtoMessage() {}
 
 func (x *LagResponse_Series) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18088,7 +18420,7 @@ func (x *LagResponse_Series) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagResponse_Series.ProtoReflect.Descriptor instead.
 func (*LagResponse_Series) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85, 1}
 }
 
 func (x *LagResponse_Series) GetTopic() []byte {
@@ -18115,7 +18447,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18127,7 +18459,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18140,7 +18472,7 @@ func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity_Bucket.ProtoReflect.Descriptor instead.
 func (*NodeActivity_Bucket) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86, 0}
 }
 
 func (x *NodeActivity_Bucket) GetSeconds() float64 {
@@ -18169,7 +18501,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18181,7 +18513,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18194,7 +18526,7 @@ func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal_Guard.ProtoReflect.Descriptor instead.
 func (*Proposal_Guard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92, 0}
 }
 
 func (x *Proposal_Guard) GetTenant() string {
@@ -18524,7 +18856,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x04done\x18\x01 \x01(\bR\x04done\x12\"\n" +
 	"\x03err\x18\x02 \x01(\v2\x10.felix.rpc.ErrorR\x03err\x127\n" +
 	"\x06result\x18\x03 \x01(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x06result\x125\n" +
-	"\x05steps\x18\x04 \x03(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x05steps\"\xae\b\n" +
+	"\x05steps\x18\x04 \x03(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x05steps\"\x90\t\n" +
 	"\vHTTPRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1c\n" +
@@ -18539,7 +18871,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\bDelivery\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x14\n" +
-	"\x05nonce\x18\x03 \x01(\rR\x05nonce\x1a\xb7\x05\n" +
+	"\x05nonce\x18\x03 \x01(\rR\x05nonce\x1a\x99\x06\n" +
 	"\tOperation\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
@@ -18567,7 +18899,9 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05error\x18\xae\x02 \x01(\tR\x05error\x12\x15\n" +
 	"\x05state\x18\xaf\x02 \x01(\tR\x05state\x122\n" +
 	"\x03ids\x18\xb6\x02 \x03(\v2\x1f.felix.rpc.HTTPRequest.RecordIDR\x03ids\x12(\n" +
-	"\x0fkeep_timestamps\x18\xb7\x02 \x01(\bR\x0ekeepTimestamps\"\xde\x04\n" +
+	"\x0fkeep_timestamps\x18\xb7\x02 \x01(\bR\x0ekeepTimestamps\x12:\n" +
+	"\bschedule\x18\xca\x02 \x01(\v2\x1d.felix.rpc.ScheduleDefinitionR\bschedule\x12$\n" +
+	"\rauthor_access\x18\xcb\x02 \x01(\tR\fauthorAccess\"\x9f\x05\n" +
 	"\n" +
 	"HTTPResult\x12\x1d\n" +
 	"\n" +
@@ -18581,7 +18915,9 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\ftimestamp_ms\x18\b \x01(\x03R\vtimestampMs\x12\x19\n" +
 	"\ahistory\x18\xac\x02 \x01(\tR\ahistory\x12\x1b\n" +
 	"\bdiverged\x18\xad\x02 \x01(\bR\bdiverged\x12B\n" +
-	"\tpublished\x18\xb6\x02 \x03(\v2#.felix.rpc.HTTPResult.RecordOutcomeR\tpublished\x1a\x90\x01\n" +
+	"\tpublished\x18\xb6\x02 \x03(\v2#.felix.rpc.HTTPResult.RecordOutcomeR\tpublished\x12$\n" +
+	"\rnext_schedule\x18\xca\x02 \x01(\tR\fnextSchedule\x12\x19\n" +
+	"\aexisted\x18\xcb\x02 \x01(\bR\aexisted\x1a\x90\x01\n" +
 	"\rRecordOutcome\x12#\n" +
 	"\x03err\x18\xac\x02 \x01(\v2\x10.felix.rpc.ErrorR\x03err\x12\x17\n" +
 	"\x06offset\x18\xad\x02 \x01(\x03R\x06offset\x12\"\n" +
@@ -18711,7 +19047,27 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05local\x18\xc0\x02 \x01(\bR\x05local\x12;\n" +
 	"\n" +
 	"checkpoint\x18\xc1\x02 \x01(\v2\x1a.felix.rpc.QueueCheckpointR\n" +
-	"checkpoint\"\x9b\x01\n" +
+	"checkpoint\"J\n" +
+	"\x12ScheduleCheckpoint\x12\x19\n" +
+	"\ajournal\x18\xca\x02 \x01(\x03R\ajournal\x12\x19\n" +
+	"\aversion\x18\xcb\x02 \x01(\x03R\aversion\"@\n" +
+	"\x12SchedulePageUpdate\x12\x15\n" +
+	"\x05topic\x18\xca\x02 \x01(\fR\x05topic\x12\x13\n" +
+	"\x04page\x18\xcb\x02 \x01(\fR\x04page\"\xfc\x02\n" +
+	"\x12ScheduleDefinition\x12\x13\n" +
+	"\x04name\x18\xca\x02 \x01(\tR\x04name\x12=\n" +
+	"\x06timing\x18\xcb\x02 \x01(\v2$.felix.rpc.ScheduleDefinition.TimingR\x06timing\x12\x15\n" +
+	"\x05value\x18\xcc\x02 \x01(\fR\x05value\x12?\n" +
+	"\aheaders\x18\xcd\x02 \x03(\v2$.felix.rpc.ScheduleDefinition.HeaderR\aheaders\x1a\x85\x01\n" +
+	"\x06Timing\x12\x16\n" +
+	"\x06has_at\x18\xca\x02 \x01(\bR\x05hasAt\x12\x14\n" +
+	"\x05at_ms\x18\xcb\x02 \x01(\x03R\x04atMs\x12\x1a\n" +
+	"\bevery_ms\x18\xcc\x02 \x01(\x03R\aeveryMs\x12\x13\n" +
+	"\x04cron\x18\xcd\x02 \x01(\tR\x04cron\x12\x1c\n" +
+	"\ttime_zone\x18\xce\x02 \x01(\tR\btimeZone\x1a2\n" +
+	"\x06Header\x12\x11\n" +
+	"\x03key\x18\xca\x02 \x01(\fR\x03key\x12\x15\n" +
+	"\x05value\x18\xcb\x02 \x01(\fR\x05value\"\x9b\x01\n" +
 	"\x16ShareSubscriptionQuery\x12\x17\n" +
 	"\x06tenant\x18\xac\x02 \x01(\tR\x06tenant\x12!\n" +
 	"\vincarnation\x18\xad\x02 \x01(\x04R\vincarnation\x12\x15\n" +
@@ -19816,7 +20172,9 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"LockWorker\x12\x1c.felix.rpc.WorkerLockRequest\x1a\x1d.felix.rpc.WorkerLockResponse\x12;\n" +
 	"\bReadPage\x12\x19.felix.rpc.QueuePageQuery\x1a\x14.felix.rpc.QueuePage\x12C\n" +
 	"\tApplyPage\x12\x1a.felix.rpc.QueuePageUpdate\x1a\x1a.felix.rpc.QueuePageResult\x127\n" +
-	"\rCreateIfEmpty\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Empty2^\n" +
+	"\rCreateIfEmpty\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Empty2V\n" +
+	"\tSchedules\x12I\n" +
+	"\tApplyPage\x12\x1d.felix.rpc.SchedulePageUpdate\x1a\x1d.felix.rpc.ScheduleCheckpoint2^\n" +
 	"\vShareGroups\x12O\n" +
 	"\fSubscription\x12!.felix.rpc.ShareSubscriptionQuery\x1a\x1c.felix.rpc.ShareSubscription2h\n" +
 	"\x06Backup\x12/\n" +
@@ -19854,7 +20212,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 260)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 265)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -19923,204 +20281,209 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*QueuePage)(nil),                  // 64: felix.rpc.QueuePage
 	(*QueuePageUpdate)(nil),            // 65: felix.rpc.QueuePageUpdate
 	(*QueuePageResult)(nil),            // 66: felix.rpc.QueuePageResult
-	(*ShareSubscriptionQuery)(nil),     // 67: felix.rpc.ShareSubscriptionQuery
-	(*ShareSubscription)(nil),          // 68: felix.rpc.ShareSubscription
-	(*WorkerLockRequest)(nil),          // 69: felix.rpc.WorkerLockRequest
-	(*WorkerLockResponse)(nil),         // 70: felix.rpc.WorkerLockResponse
-	(*QueueRef)(nil),                   // 71: felix.rpc.QueueRef
-	(*QueueSeek)(nil),                  // 72: felix.rpc.QueueSeek
-	(*QueueGroups)(nil),                // 73: felix.rpc.QueueGroups
-	(*QueueInfo)(nil),                  // 74: felix.rpc.QueueInfo
-	(*DeadLetter)(nil),                 // 75: felix.rpc.DeadLetter
-	(*DeadLetterList)(nil),             // 76: felix.rpc.DeadLetterList
-	(*DeadLetterCopy)(nil),             // 77: felix.rpc.DeadLetterCopy
-	(*DeadLetterQuery)(nil),            // 78: felix.rpc.DeadLetterQuery
-	(*BackupRead)(nil),                 // 79: felix.rpc.BackupRead
-	(*BackupCut)(nil),                  // 80: felix.rpc.BackupCut
-	(*LagRequest)(nil),                 // 81: felix.rpc.LagRequest
-	(*LagResponse)(nil),                // 82: felix.rpc.LagResponse
-	(*NodeActivity)(nil),               // 83: felix.rpc.NodeActivity
-	(*FeedRequest)(nil),                // 84: felix.rpc.FeedRequest
-	(*FeedResponse)(nil),               // 85: felix.rpc.FeedResponse
-	(*MemberList)(nil),                 // 86: felix.rpc.MemberList
-	(*Member)(nil),                     // 87: felix.rpc.Member
-	(*Leadership)(nil),                 // 88: felix.rpc.Leadership
-	(*Proposal)(nil),                   // 89: felix.rpc.Proposal
-	(*ClientCredential)(nil),           // 90: felix.rpc.ClientCredential
-	(*Command)(nil),                    // 91: felix.rpc.Command
-	(*AbandonShard)(nil),               // 92: felix.rpc.AbandonShard
-	(*ActivateSigningKey)(nil),         // 93: felix.rpc.ActivateSigningKey
-	(*AllocateProducerIDs)(nil),        // 94: felix.rpc.AllocateProducerIDs
-	(*AlterCredentials)(nil),           // 95: felix.rpc.AlterCredentials
-	(*AlterPartitions)(nil),            // 96: felix.rpc.AlterPartitions
-	(*ChangeACLs)(nil),                 // 97: felix.rpc.ChangeACLs
-	(*CreateLogin)(nil),                // 98: felix.rpc.CreateLogin
-	(*CreateNamespace)(nil),            // 99: felix.rpc.CreateNamespace
-	(*CreatePartitions)(nil),           // 100: felix.rpc.CreatePartitions
-	(*CreateResources)(nil),            // 101: felix.rpc.CreateResources
-	(*CreateStreams)(nil),              // 102: felix.rpc.CreateStreams
-	(*CreateTenant)(nil),               // 103: felix.rpc.CreateTenant
-	(*CreateTopics)(nil),               // 104: felix.rpc.CreateTopics
-	(*CreateUser)(nil),                 // 105: felix.rpc.CreateUser
-	(*DeleteCache)(nil),                // 106: felix.rpc.DeleteCache
-	(*DeleteGrouping)(nil),             // 107: felix.rpc.DeleteGrouping
-	(*DeleteIssuer)(nil),               // 108: felix.rpc.DeleteIssuer
-	(*DeleteNamespace)(nil),            // 109: felix.rpc.DeleteNamespace
-	(*DeletePolicy)(nil),               // 110: felix.rpc.DeletePolicy
-	(*DeleteTenant)(nil),               // 111: felix.rpc.DeleteTenant
-	(*DeleteTopics)(nil),               // 112: felix.rpc.DeleteTopics
-	(*DeleteUser)(nil),                 // 113: felix.rpc.DeleteUser
-	(*DrainNode)(nil),                  // 114: felix.rpc.DrainNode
-	(*FinalizeFeature)(nil),            // 115: felix.rpc.FinalizeFeature
-	(*FinalizeMetadataVersion)(nil),    // 116: felix.rpc.FinalizeMetadataVersion
-	(*InitializeTenant)(nil),           // 117: felix.rpc.InitializeTenant
-	(*MoveShards)(nil),                 // 118: felix.rpc.MoveShards
-	(*PausePlacement)(nil),             // 119: felix.rpc.PausePlacement
-	(*PlaceCache)(nil),                 // 120: felix.rpc.PlaceCache
-	(*PutGrouping)(nil),                // 121: felix.rpc.PutGrouping
-	(*PutIssuer)(nil),                  // 122: felix.rpc.PutIssuer
-	(*PutPolicy)(nil),                  // 123: felix.rpc.PutPolicy
-	(*PutSigningKey)(nil),              // 124: felix.rpc.PutSigningKey
-	(*ReassignPartitions)(nil),         // 125: felix.rpc.ReassignPartitions
-	(*RefreshLogin)(nil),               // 126: felix.rpc.RefreshLogin
-	(*RegisterNode)(nil),               // 127: felix.rpc.RegisterNode
-	(*RemoveNode)(nil),                 // 128: felix.rpc.RemoveNode
-	(*RevokeNode)(nil),                 // 129: felix.rpc.RevokeNode
-	(*ReportLostReplicas)(nil),         // 130: felix.rpc.ReportLostReplicas
-	(*ReportMissingLogs)(nil),          // 131: felix.rpc.ReportMissingLogs
-	(*MissingLog)(nil),                 // 132: felix.rpc.MissingLog
-	(*ReportLaterEpochs)(nil),          // 133: felix.rpc.ReportLaterEpochs
-	(*LaterEpoch)(nil),                 // 134: felix.rpc.LaterEpoch
-	(*RetireSigningKey)(nil),           // 135: felix.rpc.RetireSigningKey
-	(*RevokePrincipal)(nil),            // 136: felix.rpc.RevokePrincipal
-	(*SetClientQuotas)(nil),            // 137: felix.rpc.SetClientQuotas
-	(*SetGroupConfig)(nil),             // 138: felix.rpc.SetGroupConfig
-	(*DeadLetterGrant)(nil),            // 139: felix.rpc.DeadLetterGrant
-	(*SetNodeSettings)(nil),            // 140: felix.rpc.SetNodeSettings
-	(*SetQuota)(nil),                   // 141: felix.rpc.SetQuota
-	(*SetTopicConfigs)(nil),            // 142: felix.rpc.SetTopicConfigs
-	(*SetTopicDefaults)(nil),           // 143: felix.rpc.SetTopicDefaults
-	(*StartRebalance)(nil),             // 144: felix.rpc.StartRebalance
-	(*StopNode)(nil),                   // 145: felix.rpc.StopNode
-	(*ThrottleMoves)(nil),              // 146: felix.rpc.ThrottleMoves
-	(*ThrottleNode)(nil),               // 147: felix.rpc.ThrottleNode
-	(*UpdateCache)(nil),                // 148: felix.rpc.UpdateCache
-	(*UpdateStream)(nil),               // 149: felix.rpc.UpdateStream
-	(*Credential)(nil),                 // 150: felix.rpc.Credential
-	(*PartitionChange)(nil),            // 151: felix.rpc.PartitionChange
-	(*Login)(nil),                      // 152: felix.rpc.Login
-	(*NewPartitions)(nil),              // 153: felix.rpc.NewPartitions
-	(*NewStream)(nil),                  // 154: felix.rpc.NewStream
-	(*NewCache)(nil),                   // 155: felix.rpc.NewCache
-	(*NewSigningKey)(nil),              // 156: felix.rpc.NewSigningKey
-	(*NewTopic)(nil),                   // 157: felix.rpc.NewTopic
-	(*User)(nil),                       // 158: felix.rpc.User
-	(*Policy)(nil),                     // 159: felix.rpc.Policy
-	(*Grouping)(nil),                   // 160: felix.rpc.Grouping
-	(*TopicRef)(nil),                   // 161: felix.rpc.TopicRef
-	(*Issuer)(nil),                     // 162: felix.rpc.Issuer
-	(*ShardMove)(nil),                  // 163: felix.rpc.ShardMove
-	(*MoveLimits)(nil),                 // 164: felix.rpc.MoveLimits
-	(*Reassignment)(nil),               // 165: felix.rpc.Reassignment
-	(*Revocation)(nil),                 // 166: felix.rpc.Revocation
-	(*QuotaChange)(nil),                // 167: felix.rpc.QuotaChange
-	(*ConfigChange)(nil),               // 168: felix.rpc.ConfigChange
-	(*NodeSettings)(nil),               // 169: felix.rpc.NodeSettings
-	(*Scope)(nil),                      // 170: felix.rpc.Scope
-	(*TopicConfigChange)(nil),          // 171: felix.rpc.TopicConfigChange
-	(*Retention)(nil),                  // 172: felix.rpc.Retention
-	(*Result)(nil),                     // 173: felix.rpc.Result
-	(*QuotaEntity)(nil),                // 174: felix.rpc.QuotaEntity
-	(*RateChange)(nil),                 // 175: felix.rpc.RateChange
-	(*ItemResult)(nil),                 // 176: felix.rpc.ItemResult
-	(*Node)(nil),                       // 177: felix.rpc.Node
-	(*QuotaName)(nil),                  // 178: felix.rpc.QuotaName
-	(*Topic)(nil),                      // 179: felix.rpc.Topic
-	(*Cache)(nil),                      // 180: felix.rpc.Cache
-	(*Partition)(nil),                  // 181: felix.rpc.Partition
-	(*Transient)(nil),                  // 182: felix.rpc.Transient
-	(*Replacement)(nil),                // 183: felix.rpc.Replacement
-	(*MirrorReport)(nil),               // 184: felix.rpc.MirrorReport
-	(*WaitingGroup)(nil),               // 185: felix.rpc.WaitingGroup
-	(*CopiedGroup)(nil),                // 186: felix.rpc.CopiedGroup
-	(*CopyResult)(nil),                 // 187: felix.rpc.CopyResult
-	(*CopiedGroupsQuery)(nil),          // 188: felix.rpc.CopiedGroupsQuery
-	(*CopiedGroupList)(nil),            // 189: felix.rpc.CopiedGroupList
-	(*CopiedGroupTopics)(nil),          // 190: felix.rpc.CopiedGroupTopics
-	(*QueueFollowResult)(nil),          // 191: felix.rpc.QueueFollowResult
-	(*WrittenTopic)(nil),               // 192: felix.rpc.WrittenTopic
-	(*CopiedOffset)(nil),               // 193: felix.rpc.CopiedOffset
-	(*AppliedSnapshot)(nil),            // 194: felix.rpc.AppliedSnapshot
-	(*MirrorShardStatus)(nil),          // 195: felix.rpc.MirrorShardStatus
-	(*MirrorDiscovery)(nil),            // 196: felix.rpc.MirrorDiscovery
-	(*MirrorNote)(nil),                 // 197: felix.rpc.MirrorNote
-	(*MirrorSkipped)(nil),              // 198: felix.rpc.MirrorSkipped
-	(*PutMirror)(nil),                  // 199: felix.rpc.PutMirror
-	(*StopMirror)(nil),                 // 200: felix.rpc.StopMirror
-	(*CancelPromotion)(nil),            // 201: felix.rpc.CancelPromotion
-	(*EndPromotion)(nil),               // 202: felix.rpc.EndPromotion
-	(*EndSchemaImport)(nil),            // 203: felix.rpc.EndSchemaImport
-	(*Cutover)(nil),                    // 204: felix.rpc.Cutover
-	(*MirrorRegistry)(nil),             // 205: felix.rpc.MirrorRegistry
-	(*Mirror)(nil),                     // 206: felix.rpc.Mirror
-	(*MirrorSource)(nil),               // 207: felix.rpc.MirrorSource
-	(*PauseMirror)(nil),                // 208: felix.rpc.PauseMirror
-	(*DeleteMirror)(nil),               // 209: felix.rpc.DeleteMirror
-	(*SyncMirror)(nil),                 // 210: felix.rpc.SyncMirror
-	(*SourceTopic)(nil),                // 211: felix.rpc.SourceTopic
-	(*NewSourceTopic)(nil),             // 212: felix.rpc.NewSourceTopic
-	(*ReportTierStore)(nil),            // 213: felix.rpc.ReportTierStore
-	(*RecordCommits)(nil),              // 214: felix.rpc.RecordCommits
-	(*ClaimTierStore)(nil),             // 215: felix.rpc.ClaimTierStore
-	(*UpdateTier)(nil),                 // 216: felix.rpc.UpdateTier
-	(*FinishTierDeletion)(nil),         // 217: felix.rpc.FinishTierDeletion
-	(*Tier)(nil),                       // 218: felix.rpc.Tier
-	(*EpochStart)(nil),                 // 219: felix.rpc.EpochStart
-	(*TakeoverStart)(nil),              // 220: felix.rpc.TakeoverStart
-	(*TierStore)(nil),                  // 221: felix.rpc.TierStore
-	(*Claim)(nil),                      // 222: felix.rpc.Claim
-	(*TierDeletion)(nil),               // 223: felix.rpc.TierDeletion
-	(*ReportMirroredShard)(nil),        // 224: felix.rpc.ReportMirroredShard
-	(*AbortedTransaction)(nil),         // 225: felix.rpc.AbortedTransaction
-	nil,                                // 226: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 227: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 228: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 229: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 230: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 231: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 232: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 233: felix.rpc.CacheRequest.Call
-	(*CacheRequest_CallWithSteps)(nil), // 234: felix.rpc.CacheRequest.CallWithSteps
-	(*CacheRequest_Body)(nil),          // 235: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 236: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 237: felix.rpc.CacheOutcomes.Outcome
-	(*HTTPRequest_RecordID)(nil),       // 238: felix.rpc.HTTPRequest.RecordID
-	(*HTTPRequest_Delivery)(nil),       // 239: felix.rpc.HTTPRequest.Delivery
-	(*HTTPRequest_Operation)(nil),      // 240: felix.rpc.HTTPRequest.Operation
-	(*HTTPResult_RecordOutcome)(nil),   // 241: felix.rpc.HTTPResult.RecordOutcome
-	(*HTTPResult_Outcome)(nil),         // 242: felix.rpc.HTTPResult.Outcome
-	(*ActionQuery_Position)(nil),       // 243: felix.rpc.ActionQuery.Position
-	(*ActionState_RecordCount)(nil),    // 244: felix.rpc.ActionState.RecordCount
-	(*ActionState_Queue)(nil),          // 245: felix.rpc.ActionState.Queue
-	(*ReleasedItems_Item)(nil),         // 246: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 247: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 248: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 249: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 250: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 251: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 252: felix.rpc.QueueGroups.GroupsEntry
-	(*LagResponse_Point)(nil),          // 253: felix.rpc.LagResponse.Point
-	(*LagResponse_Series)(nil),         // 254: felix.rpc.LagResponse.Series
-	(*NodeActivity_Bucket)(nil),        // 255: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 256: felix.rpc.Proposal.Guard
-	nil,                                // 257: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 258: felix.rpc.Topic.OverridesEntry
-	nil,                                // 259: felix.rpc.SourceTopic.ConfigsEntry
+	(*ScheduleCheckpoint)(nil),         // 67: felix.rpc.ScheduleCheckpoint
+	(*SchedulePageUpdate)(nil),         // 68: felix.rpc.SchedulePageUpdate
+	(*ScheduleDefinition)(nil),         // 69: felix.rpc.ScheduleDefinition
+	(*ShareSubscriptionQuery)(nil),     // 70: felix.rpc.ShareSubscriptionQuery
+	(*ShareSubscription)(nil),          // 71: felix.rpc.ShareSubscription
+	(*WorkerLockRequest)(nil),          // 72: felix.rpc.WorkerLockRequest
+	(*WorkerLockResponse)(nil),         // 73: felix.rpc.WorkerLockResponse
+	(*QueueRef)(nil),                   // 74: felix.rpc.QueueRef
+	(*QueueSeek)(nil),                  // 75: felix.rpc.QueueSeek
+	(*QueueGroups)(nil),                // 76: felix.rpc.QueueGroups
+	(*QueueInfo)(nil),                  // 77: felix.rpc.QueueInfo
+	(*DeadLetter)(nil),                 // 78: felix.rpc.DeadLetter
+	(*DeadLetterList)(nil),             // 79: felix.rpc.DeadLetterList
+	(*DeadLetterCopy)(nil),             // 80: felix.rpc.DeadLetterCopy
+	(*DeadLetterQuery)(nil),            // 81: felix.rpc.DeadLetterQuery
+	(*BackupRead)(nil),                 // 82: felix.rpc.BackupRead
+	(*BackupCut)(nil),                  // 83: felix.rpc.BackupCut
+	(*LagRequest)(nil),                 // 84: felix.rpc.LagRequest
+	(*LagResponse)(nil),                // 85: felix.rpc.LagResponse
+	(*NodeActivity)(nil),               // 86: felix.rpc.NodeActivity
+	(*FeedRequest)(nil),                // 87: felix.rpc.FeedRequest
+	(*FeedResponse)(nil),               // 88: felix.rpc.FeedResponse
+	(*MemberList)(nil),                 // 89: felix.rpc.MemberList
+	(*Member)(nil),                     // 90: felix.rpc.Member
+	(*Leadership)(nil),                 // 91: felix.rpc.Leadership
+	(*Proposal)(nil),                   // 92: felix.rpc.Proposal
+	(*ClientCredential)(nil),           // 93: felix.rpc.ClientCredential
+	(*Command)(nil),                    // 94: felix.rpc.Command
+	(*AbandonShard)(nil),               // 95: felix.rpc.AbandonShard
+	(*ActivateSigningKey)(nil),         // 96: felix.rpc.ActivateSigningKey
+	(*AllocateProducerIDs)(nil),        // 97: felix.rpc.AllocateProducerIDs
+	(*AlterCredentials)(nil),           // 98: felix.rpc.AlterCredentials
+	(*AlterPartitions)(nil),            // 99: felix.rpc.AlterPartitions
+	(*ChangeACLs)(nil),                 // 100: felix.rpc.ChangeACLs
+	(*CreateLogin)(nil),                // 101: felix.rpc.CreateLogin
+	(*CreateNamespace)(nil),            // 102: felix.rpc.CreateNamespace
+	(*CreatePartitions)(nil),           // 103: felix.rpc.CreatePartitions
+	(*CreateResources)(nil),            // 104: felix.rpc.CreateResources
+	(*CreateStreams)(nil),              // 105: felix.rpc.CreateStreams
+	(*CreateTenant)(nil),               // 106: felix.rpc.CreateTenant
+	(*CreateTopics)(nil),               // 107: felix.rpc.CreateTopics
+	(*CreateUser)(nil),                 // 108: felix.rpc.CreateUser
+	(*DeleteCache)(nil),                // 109: felix.rpc.DeleteCache
+	(*DeleteGrouping)(nil),             // 110: felix.rpc.DeleteGrouping
+	(*DeleteIssuer)(nil),               // 111: felix.rpc.DeleteIssuer
+	(*DeleteNamespace)(nil),            // 112: felix.rpc.DeleteNamespace
+	(*DeletePolicy)(nil),               // 113: felix.rpc.DeletePolicy
+	(*DeleteTenant)(nil),               // 114: felix.rpc.DeleteTenant
+	(*DeleteTopics)(nil),               // 115: felix.rpc.DeleteTopics
+	(*DeleteUser)(nil),                 // 116: felix.rpc.DeleteUser
+	(*DrainNode)(nil),                  // 117: felix.rpc.DrainNode
+	(*FinalizeFeature)(nil),            // 118: felix.rpc.FinalizeFeature
+	(*FinalizeMetadataVersion)(nil),    // 119: felix.rpc.FinalizeMetadataVersion
+	(*InitializeTenant)(nil),           // 120: felix.rpc.InitializeTenant
+	(*MoveShards)(nil),                 // 121: felix.rpc.MoveShards
+	(*PausePlacement)(nil),             // 122: felix.rpc.PausePlacement
+	(*PlaceCache)(nil),                 // 123: felix.rpc.PlaceCache
+	(*PutGrouping)(nil),                // 124: felix.rpc.PutGrouping
+	(*PutIssuer)(nil),                  // 125: felix.rpc.PutIssuer
+	(*PutPolicy)(nil),                  // 126: felix.rpc.PutPolicy
+	(*PutSigningKey)(nil),              // 127: felix.rpc.PutSigningKey
+	(*ReassignPartitions)(nil),         // 128: felix.rpc.ReassignPartitions
+	(*RefreshLogin)(nil),               // 129: felix.rpc.RefreshLogin
+	(*RegisterNode)(nil),               // 130: felix.rpc.RegisterNode
+	(*RemoveNode)(nil),                 // 131: felix.rpc.RemoveNode
+	(*RevokeNode)(nil),                 // 132: felix.rpc.RevokeNode
+	(*ReportLostReplicas)(nil),         // 133: felix.rpc.ReportLostReplicas
+	(*ReportMissingLogs)(nil),          // 134: felix.rpc.ReportMissingLogs
+	(*MissingLog)(nil),                 // 135: felix.rpc.MissingLog
+	(*ReportLaterEpochs)(nil),          // 136: felix.rpc.ReportLaterEpochs
+	(*LaterEpoch)(nil),                 // 137: felix.rpc.LaterEpoch
+	(*RetireSigningKey)(nil),           // 138: felix.rpc.RetireSigningKey
+	(*RevokePrincipal)(nil),            // 139: felix.rpc.RevokePrincipal
+	(*SetClientQuotas)(nil),            // 140: felix.rpc.SetClientQuotas
+	(*SetGroupConfig)(nil),             // 141: felix.rpc.SetGroupConfig
+	(*DeadLetterGrant)(nil),            // 142: felix.rpc.DeadLetterGrant
+	(*SetNodeSettings)(nil),            // 143: felix.rpc.SetNodeSettings
+	(*SetQuota)(nil),                   // 144: felix.rpc.SetQuota
+	(*SetTopicConfigs)(nil),            // 145: felix.rpc.SetTopicConfigs
+	(*SetTopicDefaults)(nil),           // 146: felix.rpc.SetTopicDefaults
+	(*StartRebalance)(nil),             // 147: felix.rpc.StartRebalance
+	(*StopNode)(nil),                   // 148: felix.rpc.StopNode
+	(*ThrottleMoves)(nil),              // 149: felix.rpc.ThrottleMoves
+	(*ThrottleNode)(nil),               // 150: felix.rpc.ThrottleNode
+	(*UpdateCache)(nil),                // 151: felix.rpc.UpdateCache
+	(*UpdateStream)(nil),               // 152: felix.rpc.UpdateStream
+	(*Credential)(nil),                 // 153: felix.rpc.Credential
+	(*PartitionChange)(nil),            // 154: felix.rpc.PartitionChange
+	(*Login)(nil),                      // 155: felix.rpc.Login
+	(*NewPartitions)(nil),              // 156: felix.rpc.NewPartitions
+	(*NewStream)(nil),                  // 157: felix.rpc.NewStream
+	(*NewCache)(nil),                   // 158: felix.rpc.NewCache
+	(*NewSigningKey)(nil),              // 159: felix.rpc.NewSigningKey
+	(*NewTopic)(nil),                   // 160: felix.rpc.NewTopic
+	(*User)(nil),                       // 161: felix.rpc.User
+	(*Policy)(nil),                     // 162: felix.rpc.Policy
+	(*Grouping)(nil),                   // 163: felix.rpc.Grouping
+	(*TopicRef)(nil),                   // 164: felix.rpc.TopicRef
+	(*Issuer)(nil),                     // 165: felix.rpc.Issuer
+	(*ShardMove)(nil),                  // 166: felix.rpc.ShardMove
+	(*MoveLimits)(nil),                 // 167: felix.rpc.MoveLimits
+	(*Reassignment)(nil),               // 168: felix.rpc.Reassignment
+	(*Revocation)(nil),                 // 169: felix.rpc.Revocation
+	(*QuotaChange)(nil),                // 170: felix.rpc.QuotaChange
+	(*ConfigChange)(nil),               // 171: felix.rpc.ConfigChange
+	(*NodeSettings)(nil),               // 172: felix.rpc.NodeSettings
+	(*Scope)(nil),                      // 173: felix.rpc.Scope
+	(*TopicConfigChange)(nil),          // 174: felix.rpc.TopicConfigChange
+	(*Retention)(nil),                  // 175: felix.rpc.Retention
+	(*Result)(nil),                     // 176: felix.rpc.Result
+	(*QuotaEntity)(nil),                // 177: felix.rpc.QuotaEntity
+	(*RateChange)(nil),                 // 178: felix.rpc.RateChange
+	(*ItemResult)(nil),                 // 179: felix.rpc.ItemResult
+	(*Node)(nil),                       // 180: felix.rpc.Node
+	(*QuotaName)(nil),                  // 181: felix.rpc.QuotaName
+	(*Topic)(nil),                      // 182: felix.rpc.Topic
+	(*Cache)(nil),                      // 183: felix.rpc.Cache
+	(*Partition)(nil),                  // 184: felix.rpc.Partition
+	(*Transient)(nil),                  // 185: felix.rpc.Transient
+	(*Replacement)(nil),                // 186: felix.rpc.Replacement
+	(*MirrorReport)(nil),               // 187: felix.rpc.MirrorReport
+	(*WaitingGroup)(nil),               // 188: felix.rpc.WaitingGroup
+	(*CopiedGroup)(nil),                // 189: felix.rpc.CopiedGroup
+	(*CopyResult)(nil),                 // 190: felix.rpc.CopyResult
+	(*CopiedGroupsQuery)(nil),          // 191: felix.rpc.CopiedGroupsQuery
+	(*CopiedGroupList)(nil),            // 192: felix.rpc.CopiedGroupList
+	(*CopiedGroupTopics)(nil),          // 193: felix.rpc.CopiedGroupTopics
+	(*QueueFollowResult)(nil),          // 194: felix.rpc.QueueFollowResult
+	(*WrittenTopic)(nil),               // 195: felix.rpc.WrittenTopic
+	(*CopiedOffset)(nil),               // 196: felix.rpc.CopiedOffset
+	(*AppliedSnapshot)(nil),            // 197: felix.rpc.AppliedSnapshot
+	(*MirrorShardStatus)(nil),          // 198: felix.rpc.MirrorShardStatus
+	(*MirrorDiscovery)(nil),            // 199: felix.rpc.MirrorDiscovery
+	(*MirrorNote)(nil),                 // 200: felix.rpc.MirrorNote
+	(*MirrorSkipped)(nil),              // 201: felix.rpc.MirrorSkipped
+	(*PutMirror)(nil),                  // 202: felix.rpc.PutMirror
+	(*StopMirror)(nil),                 // 203: felix.rpc.StopMirror
+	(*CancelPromotion)(nil),            // 204: felix.rpc.CancelPromotion
+	(*EndPromotion)(nil),               // 205: felix.rpc.EndPromotion
+	(*EndSchemaImport)(nil),            // 206: felix.rpc.EndSchemaImport
+	(*Cutover)(nil),                    // 207: felix.rpc.Cutover
+	(*MirrorRegistry)(nil),             // 208: felix.rpc.MirrorRegistry
+	(*Mirror)(nil),                     // 209: felix.rpc.Mirror
+	(*MirrorSource)(nil),               // 210: felix.rpc.MirrorSource
+	(*PauseMirror)(nil),                // 211: felix.rpc.PauseMirror
+	(*DeleteMirror)(nil),               // 212: felix.rpc.DeleteMirror
+	(*SyncMirror)(nil),                 // 213: felix.rpc.SyncMirror
+	(*SourceTopic)(nil),                // 214: felix.rpc.SourceTopic
+	(*NewSourceTopic)(nil),             // 215: felix.rpc.NewSourceTopic
+	(*ReportTierStore)(nil),            // 216: felix.rpc.ReportTierStore
+	(*RecordCommits)(nil),              // 217: felix.rpc.RecordCommits
+	(*ClaimTierStore)(nil),             // 218: felix.rpc.ClaimTierStore
+	(*UpdateTier)(nil),                 // 219: felix.rpc.UpdateTier
+	(*FinishTierDeletion)(nil),         // 220: felix.rpc.FinishTierDeletion
+	(*Tier)(nil),                       // 221: felix.rpc.Tier
+	(*EpochStart)(nil),                 // 222: felix.rpc.EpochStart
+	(*TakeoverStart)(nil),              // 223: felix.rpc.TakeoverStart
+	(*TierStore)(nil),                  // 224: felix.rpc.TierStore
+	(*Claim)(nil),                      // 225: felix.rpc.Claim
+	(*TierDeletion)(nil),               // 226: felix.rpc.TierDeletion
+	(*ReportMirroredShard)(nil),        // 227: felix.rpc.ReportMirroredShard
+	(*AbortedTransaction)(nil),         // 228: felix.rpc.AbortedTransaction
+	nil,                                // 229: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 230: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 231: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 232: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 233: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 234: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 235: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 236: felix.rpc.CacheRequest.Call
+	(*CacheRequest_CallWithSteps)(nil), // 237: felix.rpc.CacheRequest.CallWithSteps
+	(*CacheRequest_Body)(nil),          // 238: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 239: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 240: felix.rpc.CacheOutcomes.Outcome
+	(*HTTPRequest_RecordID)(nil),       // 241: felix.rpc.HTTPRequest.RecordID
+	(*HTTPRequest_Delivery)(nil),       // 242: felix.rpc.HTTPRequest.Delivery
+	(*HTTPRequest_Operation)(nil),      // 243: felix.rpc.HTTPRequest.Operation
+	(*HTTPResult_RecordOutcome)(nil),   // 244: felix.rpc.HTTPResult.RecordOutcome
+	(*HTTPResult_Outcome)(nil),         // 245: felix.rpc.HTTPResult.Outcome
+	(*ActionQuery_Position)(nil),       // 246: felix.rpc.ActionQuery.Position
+	(*ActionState_RecordCount)(nil),    // 247: felix.rpc.ActionState.RecordCount
+	(*ActionState_Queue)(nil),          // 248: felix.rpc.ActionState.Queue
+	(*ReleasedItems_Item)(nil),         // 249: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 250: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 251: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 252: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 253: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 254: felix.rpc.ResolveRequest.Transaction
+	(*ScheduleDefinition_Timing)(nil),  // 255: felix.rpc.ScheduleDefinition.Timing
+	(*ScheduleDefinition_Header)(nil),  // 256: felix.rpc.ScheduleDefinition.Header
+	nil,                                // 257: felix.rpc.QueueGroups.GroupsEntry
+	(*LagResponse_Point)(nil),          // 258: felix.rpc.LagResponse.Point
+	(*LagResponse_Series)(nil),         // 259: felix.rpc.LagResponse.Series
+	(*NodeActivity_Bucket)(nil),        // 260: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 261: felix.rpc.Proposal.Guard
+	nil,                                // 262: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 263: felix.rpc.Topic.OverridesEntry
+	nil,                                // 264: felix.rpc.SourceTopic.ConfigsEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	226, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
-	90,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
+	229, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	93,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
 	24,  // 3: felix.rpc.SchemaRequest.verified:type_name -> felix.rpc.SchemaClient
 	26,  // 4: felix.rpc.DiskReport.largest:type_name -> felix.rpc.ReplicaSize
 	8,   // 5: felix.rpc.ReplicaSize.shard:type_name -> felix.rpc.ShardID
@@ -20136,367 +20499,372 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	34,  // 15: felix.rpc.TierCheckRequest.accept:type_name -> felix.rpc.OffsetRange
 	34,  // 16: felix.rpc.TierCheck.lost:type_name -> felix.rpc.OffsetRange
 	8,   // 17: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	227, // 18: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	228, // 19: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	229, // 20: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	230, // 21: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	230, // 18: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	231, // 19: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	232, // 20: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	233, // 21: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
 	44,  // 22: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
 	45,  // 23: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	231, // 24: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	232, // 25: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	234, // 24: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	235, // 25: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	45,  // 26: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	235, // 27: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	237, // 28: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
-	90,  // 29: felix.rpc.HTTPRequest.credential:type_name -> felix.rpc.ClientCredential
-	240, // 30: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
-	242, // 31: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
-	236, // 32: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
-	241, // 33: felix.rpc.HTTPResult.published:type_name -> felix.rpc.HTTPResult.RecordOutcome
+	238, // 27: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	240, // 28: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	93,  // 29: felix.rpc.HTTPRequest.credential:type_name -> felix.rpc.ClientCredential
+	243, // 30: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
+	245, // 31: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
+	239, // 32: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
+	244, // 33: felix.rpc.HTTPResult.published:type_name -> felix.rpc.HTTPResult.RecordOutcome
 	8,   // 34: felix.rpc.ActionQuery.shard:type_name -> felix.rpc.ShardID
-	243, // 35: felix.rpc.ActionQuery.position:type_name -> felix.rpc.ActionQuery.Position
-	244, // 36: felix.rpc.ActionState.records:type_name -> felix.rpc.ActionState.RecordCount
-	245, // 37: felix.rpc.ActionState.queues:type_name -> felix.rpc.ActionState.Queue
+	246, // 35: felix.rpc.ActionQuery.position:type_name -> felix.rpc.ActionQuery.Position
+	247, // 36: felix.rpc.ActionState.records:type_name -> felix.rpc.ActionState.RecordCount
+	248, // 37: felix.rpc.ActionState.queues:type_name -> felix.rpc.ActionState.Queue
 	8,   // 38: felix.rpc.ActionChange.shard:type_name -> felix.rpc.ShardID
 	8,   // 39: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	246, // 40: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	247, // 41: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	248, // 42: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	249, // 40: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	250, // 41: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	251, // 42: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
 	8,   // 43: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
 	8,   // 44: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	249, // 45: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	250, // 46: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	252, // 45: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	253, // 46: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
 	9,   // 47: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	251, // 48: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	254, // 48: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
 	8,   // 49: felix.rpc.QueuePageQuery.shard:type_name -> felix.rpc.ShardID
 	62,  // 50: felix.rpc.QueuePageQuery.since:type_name -> felix.rpc.QueueCheckpoint
 	8,   // 51: felix.rpc.QueuePageUpdate.shard:type_name -> felix.rpc.ShardID
 	62,  // 52: felix.rpc.QueuePageResult.checkpoint:type_name -> felix.rpc.QueueCheckpoint
-	8,   // 53: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
-	8,   // 54: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	252, // 55: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
-	75,  // 56: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
-	8,   // 57: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
-	8,   // 58: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
-	8,   // 59: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
-	8,   // 60: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
-	8,   // 61: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	254, // 62: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
-	255, // 63: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
-	87,  // 64: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
-	87,  // 65: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
-	91,  // 66: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	256, // 67: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
-	90,  // 68: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
-	92,  // 69: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
-	93,  // 70: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
-	94,  // 71: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
-	95,  // 72: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
-	96,  // 73: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
-	98,  // 74: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
-	99,  // 75: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
-	100, // 76: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
-	101, // 77: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
-	102, // 78: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
-	103, // 79: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
-	104, // 80: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
-	105, // 81: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
-	106, // 82: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
-	107, // 83: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
-	108, // 84: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
-	109, // 85: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
-	110, // 86: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
-	111, // 87: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
-	112, // 88: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
-	113, // 89: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
-	114, // 90: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
-	115, // 91: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
-	116, // 92: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
-	117, // 93: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
-	118, // 94: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
-	119, // 95: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
-	120, // 96: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
-	121, // 97: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
-	122, // 98: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
-	123, // 99: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
-	124, // 100: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
-	125, // 101: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
-	126, // 102: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
-	127, // 103: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
-	128, // 104: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
-	130, // 105: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
-	135, // 106: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
-	129, // 107: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
-	136, // 108: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
-	137, // 109: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
-	138, // 110: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
-	140, // 111: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
-	141, // 112: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
-	142, // 113: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
-	143, // 114: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
-	144, // 115: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
-	145, // 116: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
-	146, // 117: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
-	147, // 118: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
-	148, // 119: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
-	149, // 120: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
-	97,  // 121: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	199, // 122: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
-	208, // 123: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
-	209, // 124: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
-	210, // 125: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
-	224, // 126: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
-	200, // 127: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
-	202, // 128: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
-	203, // 129: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
-	213, // 130: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
-	216, // 131: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
-	217, // 132: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
-	215, // 133: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
-	214, // 134: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
-	201, // 135: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
-	131, // 136: felix.rpc.Command.report_missing_logs:type_name -> felix.rpc.ReportMissingLogs
-	133, // 137: felix.rpc.Command.report_later_epochs:type_name -> felix.rpc.ReportLaterEpochs
-	150, // 138: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	150, // 139: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	151, // 140: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	159, // 141: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
-	159, // 142: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
-	152, // 143: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	153, // 144: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	154, // 145: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	155, // 146: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	154, // 147: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	156, // 148: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	157, // 149: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	158, // 150: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	159, // 151: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	160, // 152: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	159, // 153: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	161, // 154: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	156, // 155: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	159, // 156: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	160, // 157: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	162, // 158: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	163, // 159: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	164, // 160: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	160, // 161: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	162, // 162: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	159, // 163: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	156, // 164: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	165, // 165: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
-	8,   // 166: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	132, // 167: felix.rpc.ReportMissingLogs.logs:type_name -> felix.rpc.MissingLog
-	8,   // 168: felix.rpc.MissingLog.shard:type_name -> felix.rpc.ShardID
-	134, // 169: felix.rpc.ReportLaterEpochs.logs:type_name -> felix.rpc.LaterEpoch
-	8,   // 170: felix.rpc.LaterEpoch.shard:type_name -> felix.rpc.ShardID
-	166, // 171: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	167, // 172: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	168, // 173: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	139, // 174: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
-	169, // 175: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	170, // 176: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	171, // 177: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	168, // 178: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	161, // 179: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	161, // 180: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	7,   // 181: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	161, // 182: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	172, // 183: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	161, // 184: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	7,   // 185: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	257, // 186: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	150, // 187: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	7,   // 188: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	174, // 189: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	175, // 190: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	161, // 191: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	168, // 192: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	176, // 193: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	177, // 194: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	9,   // 195: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	178, // 196: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	178, // 197: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	9,   // 198: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	179, // 199: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	180, // 200: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	169, // 201: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	258, // 202: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	181, // 203: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	182, // 204: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	183, // 205: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
-	195, // 206: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
-	196, // 207: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
-	185, // 208: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
-	193, // 209: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
-	193, // 210: felix.rpc.CopiedGroup.queues:type_name -> felix.rpc.CopiedOffset
-	8,   // 211: felix.rpc.CopiedGroup.with_state:type_name -> felix.rpc.ShardID
-	190, // 212: felix.rpc.CopiedGroupList.groups:type_name -> felix.rpc.CopiedGroupTopics
-	8,   // 213: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
-	185, // 214: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
-	193, // 215: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
-	185, // 216: felix.rpc.AppliedSnapshot.unreadable:type_name -> felix.rpc.WaitingGroup
-	8,   // 217: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
-	198, // 218: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
-	198, // 219: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
-	192, // 220: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
-	197, // 221: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
-	197, // 222: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
-	206, // 223: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
-	204, // 224: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
-	204, // 225: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
-	207, // 226: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
-	205, // 227: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
-	204, // 228: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
-	211, // 229: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
-	259, // 230: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
-	212, // 231: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
-	221, // 232: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
-	222, // 233: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
-	8,   // 234: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
-	218, // 235: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
-	223, // 236: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
-	219, // 237: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
-	220, // 238: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
-	225, // 239: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
-	41,  // 240: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	41,  // 241: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	41,  // 242: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	42,  // 243: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	9,   // 244: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	233, // 245: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
-	233, // 246: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
-	234, // 247: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
-	9,   // 248: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	236, // 249: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	236, // 250: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
-	239, // 251: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
-	233, // 252: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
-	238, // 253: felix.rpc.HTTPRequest.Operation.ids:type_name -> felix.rpc.HTTPRequest.RecordID
-	9,   // 254: felix.rpc.HTTPResult.RecordOutcome.err:type_name -> felix.rpc.Error
-	9,   // 255: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
-	8,   // 256: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	8,   // 257: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	74,  // 258: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	253, // 259: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
-	17,  // 260: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 261: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 262: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	19,  // 263: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 264: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	21,  // 265: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	23,  // 266: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	0,   // 267: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	27,  // 268: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 269: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	33,  // 270: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
-	33,  // 271: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
-	35,  // 272: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
-	0,   // 273: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
-	6,   // 274: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	39,  // 275: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 276: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	46,  // 277: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	48,  // 278: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	50,  // 279: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
-	50,  // 280: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
-	52,  // 281: felix.rpc.Actions.Inspect:input_type -> felix.rpc.ActionQuery
-	54,  // 282: felix.rpc.Actions.Apply:input_type -> felix.rpc.ActionChange
-	55,  // 283: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	57,  // 284: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	59,  // 285: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	61,  // 286: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	8,   // 287: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	78,  // 288: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	71,  // 289: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	72,  // 290: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	71,  // 291: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	77,  // 292: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
-	72,  // 293: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
-	72,  // 294: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
-	69,  // 295: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
-	63,  // 296: felix.rpc.Queues.ReadPage:input_type -> felix.rpc.QueuePageQuery
-	65,  // 297: felix.rpc.Queues.ApplyPage:input_type -> felix.rpc.QueuePageUpdate
-	72,  // 298: felix.rpc.Queues.CreateIfEmpty:input_type -> felix.rpc.QueueSeek
-	67,  // 299: felix.rpc.ShareGroups.Subscription:input_type -> felix.rpc.ShareSubscriptionQuery
-	79,  // 300: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	80,  // 301: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 302: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 303: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	81,  // 304: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
-	89,  // 305: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 306: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	84,  // 307: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 308: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 309: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 310: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 311: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 312: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 313: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
-	186, // 314: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
-	188, // 315: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
-	194, // 316: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
-	0,   // 317: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 318: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	18,  // 319: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 320: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 321: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 322: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	22,  // 323: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	30,  // 324: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	28,  // 325: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 326: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	37,  // 327: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
-	37,  // 328: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
-	36,  // 329: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
-	25,  // 330: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
-	40,  // 331: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 332: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	43,  // 333: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	47,  // 334: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	49,  // 335: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	51,  // 336: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
-	51,  // 337: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
-	53,  // 338: felix.rpc.Actions.Inspect:output_type -> felix.rpc.ActionState
-	0,   // 339: felix.rpc.Actions.Apply:output_type -> felix.rpc.Empty
-	56,  // 340: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	58,  // 341: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	60,  // 342: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 343: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	73,  // 344: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	76,  // 345: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
-	74,  // 346: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 347: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 348: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	0,   // 349: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
-	191, // 350: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
-	0,   // 351: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
-	70,  // 352: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
-	64,  // 353: felix.rpc.Queues.ReadPage:output_type -> felix.rpc.QueuePage
-	66,  // 354: felix.rpc.Queues.ApplyPage:output_type -> felix.rpc.QueuePageResult
-	0,   // 355: felix.rpc.Queues.CreateIfEmpty:output_type -> felix.rpc.Empty
-	68,  // 356: felix.rpc.ShareGroups.Subscription:output_type -> felix.rpc.ShareSubscription
-	4,   // 357: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 358: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 359: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	83,  // 360: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	82,  // 361: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
-	173, // 362: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 363: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	85,  // 364: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 365: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	86,  // 366: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 367: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	88,  // 368: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 369: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	184, // 370: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
-	187, // 371: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
-	189, // 372: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
-	0,   // 373: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
-	317, // [317:374] is the sub-list for method output_type
-	260, // [260:317] is the sub-list for method input_type
-	260, // [260:260] is the sub-list for extension type_name
-	260, // [260:260] is the sub-list for extension extendee
-	0,   // [0:260] is the sub-list for field type_name
+	255, // 53: felix.rpc.ScheduleDefinition.timing:type_name -> felix.rpc.ScheduleDefinition.Timing
+	256, // 54: felix.rpc.ScheduleDefinition.headers:type_name -> felix.rpc.ScheduleDefinition.Header
+	8,   // 55: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
+	8,   // 56: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
+	257, // 57: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	78,  // 58: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
+	8,   // 59: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
+	8,   // 60: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
+	8,   // 61: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
+	8,   // 62: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
+	8,   // 63: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
+	259, // 64: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
+	260, // 65: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	90,  // 66: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
+	90,  // 67: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
+	94,  // 68: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
+	261, // 69: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	93,  // 70: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
+	95,  // 71: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
+	96,  // 72: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
+	97,  // 73: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
+	98,  // 74: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
+	99,  // 75: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
+	101, // 76: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
+	102, // 77: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
+	103, // 78: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
+	104, // 79: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
+	105, // 80: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
+	106, // 81: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
+	107, // 82: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
+	108, // 83: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
+	109, // 84: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
+	110, // 85: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
+	111, // 86: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
+	112, // 87: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
+	113, // 88: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
+	114, // 89: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
+	115, // 90: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
+	116, // 91: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
+	117, // 92: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
+	118, // 93: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
+	119, // 94: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
+	120, // 95: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
+	121, // 96: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
+	122, // 97: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
+	123, // 98: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
+	124, // 99: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
+	125, // 100: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
+	126, // 101: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
+	127, // 102: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
+	128, // 103: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
+	129, // 104: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
+	130, // 105: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
+	131, // 106: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
+	133, // 107: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
+	138, // 108: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
+	132, // 109: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
+	139, // 110: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
+	140, // 111: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
+	141, // 112: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
+	143, // 113: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
+	144, // 114: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
+	145, // 115: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
+	146, // 116: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
+	147, // 117: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
+	148, // 118: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
+	149, // 119: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
+	150, // 120: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
+	151, // 121: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
+	152, // 122: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
+	100, // 123: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
+	202, // 124: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
+	211, // 125: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
+	212, // 126: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
+	213, // 127: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
+	227, // 128: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
+	203, // 129: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
+	205, // 130: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
+	206, // 131: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
+	216, // 132: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
+	219, // 133: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
+	220, // 134: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
+	218, // 135: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
+	217, // 136: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
+	204, // 137: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
+	134, // 138: felix.rpc.Command.report_missing_logs:type_name -> felix.rpc.ReportMissingLogs
+	136, // 139: felix.rpc.Command.report_later_epochs:type_name -> felix.rpc.ReportLaterEpochs
+	153, // 140: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	153, // 141: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	154, // 142: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	162, // 143: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
+	162, // 144: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
+	155, // 145: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	156, // 146: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	157, // 147: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	158, // 148: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	157, // 149: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	159, // 150: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	160, // 151: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	161, // 152: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	162, // 153: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	163, // 154: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	162, // 155: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	164, // 156: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	159, // 157: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	162, // 158: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	163, // 159: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	165, // 160: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	166, // 161: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	167, // 162: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	163, // 163: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	165, // 164: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	162, // 165: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	159, // 166: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	168, // 167: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	8,   // 168: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
+	135, // 169: felix.rpc.ReportMissingLogs.logs:type_name -> felix.rpc.MissingLog
+	8,   // 170: felix.rpc.MissingLog.shard:type_name -> felix.rpc.ShardID
+	137, // 171: felix.rpc.ReportLaterEpochs.logs:type_name -> felix.rpc.LaterEpoch
+	8,   // 172: felix.rpc.LaterEpoch.shard:type_name -> felix.rpc.ShardID
+	169, // 173: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	170, // 174: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	171, // 175: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	142, // 176: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
+	172, // 177: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	173, // 178: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	174, // 179: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	171, // 180: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	164, // 181: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	164, // 182: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	7,   // 183: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	164, // 184: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	175, // 185: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	164, // 186: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	7,   // 187: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	262, // 188: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	153, // 189: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	7,   // 190: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	177, // 191: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	178, // 192: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	164, // 193: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	171, // 194: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	179, // 195: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	180, // 196: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	9,   // 197: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	181, // 198: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	181, // 199: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	9,   // 200: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	182, // 201: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	183, // 202: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	172, // 203: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	263, // 204: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	184, // 205: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	185, // 206: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	186, // 207: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
+	198, // 208: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
+	199, // 209: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
+	188, // 210: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
+	196, // 211: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
+	196, // 212: felix.rpc.CopiedGroup.queues:type_name -> felix.rpc.CopiedOffset
+	8,   // 213: felix.rpc.CopiedGroup.with_state:type_name -> felix.rpc.ShardID
+	193, // 214: felix.rpc.CopiedGroupList.groups:type_name -> felix.rpc.CopiedGroupTopics
+	8,   // 215: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
+	188, // 216: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
+	196, // 217: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
+	188, // 218: felix.rpc.AppliedSnapshot.unreadable:type_name -> felix.rpc.WaitingGroup
+	8,   // 219: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
+	201, // 220: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
+	201, // 221: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
+	195, // 222: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
+	200, // 223: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
+	200, // 224: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
+	209, // 225: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
+	207, // 226: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
+	207, // 227: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
+	210, // 228: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
+	208, // 229: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
+	207, // 230: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
+	214, // 231: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
+	264, // 232: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
+	215, // 233: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
+	224, // 234: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
+	225, // 235: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
+	8,   // 236: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
+	221, // 237: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
+	226, // 238: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
+	222, // 239: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
+	223, // 240: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
+	228, // 241: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
+	41,  // 242: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	41,  // 243: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	41,  // 244: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	42,  // 245: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	9,   // 246: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	236, // 247: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
+	236, // 248: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
+	237, // 249: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
+	9,   // 250: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	239, // 251: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	239, // 252: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
+	242, // 253: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
+	236, // 254: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
+	241, // 255: felix.rpc.HTTPRequest.Operation.ids:type_name -> felix.rpc.HTTPRequest.RecordID
+	69,  // 256: felix.rpc.HTTPRequest.Operation.schedule:type_name -> felix.rpc.ScheduleDefinition
+	9,   // 257: felix.rpc.HTTPResult.RecordOutcome.err:type_name -> felix.rpc.Error
+	9,   // 258: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
+	8,   // 259: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	8,   // 260: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	77,  // 261: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	258, // 262: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
+	17,  // 263: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 264: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 265: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	19,  // 266: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 267: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	21,  // 268: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	23,  // 269: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	0,   // 270: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	27,  // 271: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 272: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	33,  // 273: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
+	33,  // 274: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
+	35,  // 275: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
+	0,   // 276: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
+	6,   // 277: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	39,  // 278: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 279: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	46,  // 280: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	48,  // 281: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	50,  // 282: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
+	50,  // 283: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
+	52,  // 284: felix.rpc.Actions.Inspect:input_type -> felix.rpc.ActionQuery
+	54,  // 285: felix.rpc.Actions.Apply:input_type -> felix.rpc.ActionChange
+	55,  // 286: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	57,  // 287: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	59,  // 288: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	61,  // 289: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	8,   // 290: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	81,  // 291: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	74,  // 292: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	75,  // 293: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	74,  // 294: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	80,  // 295: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
+	75,  // 296: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
+	75,  // 297: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
+	72,  // 298: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
+	63,  // 299: felix.rpc.Queues.ReadPage:input_type -> felix.rpc.QueuePageQuery
+	65,  // 300: felix.rpc.Queues.ApplyPage:input_type -> felix.rpc.QueuePageUpdate
+	75,  // 301: felix.rpc.Queues.CreateIfEmpty:input_type -> felix.rpc.QueueSeek
+	68,  // 302: felix.rpc.Schedules.ApplyPage:input_type -> felix.rpc.SchedulePageUpdate
+	70,  // 303: felix.rpc.ShareGroups.Subscription:input_type -> felix.rpc.ShareSubscriptionQuery
+	82,  // 304: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	83,  // 305: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 306: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 307: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	84,  // 308: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
+	92,  // 309: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 310: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	87,  // 311: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 312: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 313: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 314: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 315: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 316: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 317: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
+	189, // 318: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
+	191, // 319: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
+	197, // 320: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
+	0,   // 321: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 322: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 323: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 324: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 325: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 326: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 327: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	30,  // 328: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	28,  // 329: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 330: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	37,  // 331: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
+	37,  // 332: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
+	36,  // 333: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
+	25,  // 334: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
+	40,  // 335: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 336: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	43,  // 337: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	47,  // 338: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	49,  // 339: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	51,  // 340: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
+	51,  // 341: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
+	53,  // 342: felix.rpc.Actions.Inspect:output_type -> felix.rpc.ActionState
+	0,   // 343: felix.rpc.Actions.Apply:output_type -> felix.rpc.Empty
+	56,  // 344: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	58,  // 345: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	60,  // 346: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 347: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	76,  // 348: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	79,  // 349: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	77,  // 350: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 351: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 352: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 353: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	194, // 354: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
+	0,   // 355: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
+	73,  // 356: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
+	64,  // 357: felix.rpc.Queues.ReadPage:output_type -> felix.rpc.QueuePage
+	66,  // 358: felix.rpc.Queues.ApplyPage:output_type -> felix.rpc.QueuePageResult
+	0,   // 359: felix.rpc.Queues.CreateIfEmpty:output_type -> felix.rpc.Empty
+	67,  // 360: felix.rpc.Schedules.ApplyPage:output_type -> felix.rpc.ScheduleCheckpoint
+	71,  // 361: felix.rpc.ShareGroups.Subscription:output_type -> felix.rpc.ShareSubscription
+	4,   // 362: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 363: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 364: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	86,  // 365: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	85,  // 366: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
+	176, // 367: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 368: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	88,  // 369: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 370: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	89,  // 371: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 372: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	91,  // 373: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 374: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	187, // 375: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
+	190, // 376: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
+	192, // 377: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
+	0,   // 378: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
+	321, // [321:379] is the sub-list for method output_type
+	263, // [263:321] is the sub-list for method input_type
+	263, // [263:263] is the sub-list for extension type_name
+	263, // [263:263] is the sub-list for extension extendee
+	0,   // [0:263] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -20504,7 +20872,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 	if File_internal_rpc_internal_rpcpb_rpc_proto != nil {
 		return
 	}
-	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91].OneofWrappers = []any{
+	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94].OneofWrappers = []any{
 		(*Command_AbandonShard)(nil),
 		(*Command_ActivateSigningKey)(nil),
 		(*Command_AllocateProducerIds)(nil),
@@ -20581,9 +20949,9 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   260,
+			NumMessages:   265,
 			NumExtensions: 0,
-			NumServices:   19,
+			NumServices:   20,
 		},
 		GoTypes:           file_internal_rpc_internal_rpcpb_rpc_proto_goTypes,
 		DependencyIndexes: file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs,

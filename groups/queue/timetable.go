@@ -10,13 +10,13 @@ import (
 	"github.com/felixlog/felix/internal/sorted"
 )
 
-// Memory of a schedule, in bytes. A bucket's includes its entries in both trees.
+// Memory of a timetable, in bytes. A bucket's includes its entries in both trees.
 const (
 	waitingJobBytes = 32
 	bucketBytes     = 112
 )
 
-// waitingJob is a job that must not be delivered before a time. It stays in the schedule until a poll needs it, so a
+// waitingJob is a job that must not be delivered before a time. It stays in the timetable until a poll needs it, so a
 // backlog that becomes due at once takes no more memory.
 type waitingJob struct {
 	storedJob
@@ -39,22 +39,22 @@ type bucket struct {
 
 func (b *bucket) offsetOf(w *waitingJob) ids.Offset { return b.base + ids.Offset(w.index) }
 
-// schedule holds a group's waiting jobs, ordered both by offset and by time.
-type schedule struct {
+// timetable holds a group's waiting jobs, ordered both by offset and by time.
+type timetable struct {
 	byOffset sorted.Map[ids.Offset, *bucket]
 	byTime   sorted.Tree[*bucket]
 	count    int
 	bytes    int64
 }
 
-func newSchedule() *schedule {
+func newTimetable() *timetable {
 	// The base breaks ties, because the tree would treat buckets with the same time as one.
 	earlier := func(a, b *bucket) bool { return cmp.Or(cmp.Compare(a.dueMs, b.dueMs), cmp.Compare(a.base, b.base)) < 0 }
-	return &schedule{byOffset: sorted.NewMap[ids.Offset, *bucket](), byTime: sorted.NewTree(earlier)}
+	return &timetable{byOffset: sorted.NewMap[ids.Offset, *bucket](), byTime: sorted.NewTree(earlier)}
 }
 
 // find returns the bucket of offset, which may be nil, and the position that its job has or would have there.
-func (s *schedule) find(offset ids.Offset) (b *bucket, i int, found bool) {
+func (s *timetable) find(offset ids.Offset) (b *bucket, i int, found bool) {
 	if b, _ = s.byOffset.Get(offset - offset%blockOffsets); b != nil {
 		i, found = slices.BinarySearchFunc(b.jobs, int(offset-b.base), func(w waitingJob, index int) int {
 			return int(w.index) - index
@@ -63,7 +63,7 @@ func (s *schedule) find(offset ids.Offset) (b *bucket, i int, found bool) {
 	return b, i, found
 }
 
-func (s *schedule) get(offset ids.Offset) (w waitingJob, found bool) {
+func (s *timetable) get(offset ids.Offset) (w waitingJob, found bool) {
 	b, i, found := s.find(offset)
 	if found {
 		w = b.jobs[i]
@@ -72,7 +72,7 @@ func (s *schedule) get(offset ids.Offset) (w waitingJob, found bool) {
 }
 
 // set adds or replaces the job at offset.
-func (s *schedule) set(offset ids.Offset, w waitingJob) {
+func (s *timetable) set(offset ids.Offset, w waitingJob) {
 	s.remove(offset)
 	b, i, _ := s.find(offset)
 	if b == nil {
@@ -86,7 +86,7 @@ func (s *schedule) set(offset ids.Offset, w waitingJob) {
 }
 
 // remove deletes the job at offset, if there is one.
-func (s *schedule) remove(offset ids.Offset) {
+func (s *timetable) remove(offset ids.Offset) {
 	b, i, found := s.find(offset)
 	if !found {
 		return
@@ -110,7 +110,7 @@ func (s *schedule) remove(offset ids.Offset) {
 	s.update(b, jobs, dueMs)
 }
 
-func (s *schedule) update(b *bucket, jobs []waitingJob, dueMs int64) {
+func (s *timetable) update(b *bucket, jobs []waitingJob, dueMs int64) {
 	s.count += len(jobs) - len(b.jobs)
 	s.bytes += int64(cap(jobs)-cap(b.jobs)) * waitingJobBytes
 	b.jobs = jobs
@@ -126,22 +126,22 @@ func (s *schedule) update(b *bucket, jobs []waitingJob, dueMs int64) {
 const never = math.MaxInt64
 
 // nextDueMs returns the earliest time of any job, or never.
-func (s *schedule) nextDueMs() int64 {
+func (s *timetable) nextDueMs() int64 {
 	if b, ok := s.byTime.Min(); ok {
 		return b.dueMs
 	}
 	return never
 }
 
-// earliest returns the lowest offset that is due at nextDueMs. The schedule must not be empty.
-func (s *schedule) earliest() ids.Offset {
+// earliest returns the lowest offset that is due at nextDueMs. The timetable must not be empty.
+func (s *timetable) earliest() ids.Offset {
 	b, _ := s.byTime.Min()
 	return b.offsetOf(&b.jobs[slices.IndexFunc(b.jobs, func(w waitingJob) bool { return w.dueMs == b.dueMs })])
 }
 
 // dueForFirstDelivery examines about limit jobs that are due at nowMs, and returns those that have not been delivered.
 // complete is false if more jobs are due.
-func (s *schedule) dueForFirstDelivery(nowMs int64, limit int) (offsets []ids.Offset, complete bool) {
+func (s *timetable) dueForFirstDelivery(nowMs int64, limit int) (offsets []ids.Offset, complete bool) {
 	complete = true
 	s.byTime.Scan(func(b *bucket) bool {
 		// The buckets are in the order of their earliest jobs, so none after one that is not due has a due job.
@@ -162,8 +162,8 @@ func (s *schedule) dueForFirstDelivery(nowMs int64, limit int) (offsets []ids.Of
 	return offsets, complete
 }
 
-// from iterates in offset order over the jobs at or after an offset. The loop must not change the schedule.
-func (s *schedule) from(offset ids.Offset) iter.Seq2[ids.Offset, *waitingJob] {
+// from iterates in offset order over the jobs at or after an offset. The loop must not change the timetable.
+func (s *timetable) from(offset ids.Offset) iter.Seq2[ids.Offset, *waitingJob] {
 	return func(yield func(ids.Offset, *waitingJob) bool) {
 		s.byOffset.Ascend(offset-offset%blockOffsets, func(_ ids.Offset, b *bucket) bool {
 			for i := range b.jobs {
@@ -178,7 +178,7 @@ func (s *schedule) from(offset ids.Offset) iter.Seq2[ids.Offset, *waitingJob] {
 }
 
 // first returns the lowest offset at or after from that has a job, or math.MaxInt64.
-func (s *schedule) first(from ids.Offset) ids.Offset {
+func (s *timetable) first(from ids.Offset) ids.Offset {
 	if s.count == 0 { // the usual case, for which the loop would allocate
 		return math.MaxInt64
 	}

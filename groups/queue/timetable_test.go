@@ -11,8 +11,8 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-func TestScheduleReturnsJobsByTimeAndThenByOffset(t *testing.T) {
-	s, model, random := newSchedule(), map[ids.Offset]int64{}, rand.New(rand.NewPCG(1, 0))
+func TestTimetableReturnsJobsByTimeAndThenByOffset(t *testing.T) {
+	s, model, random := newTimetable(), map[ids.Offset]int64{}, rand.New(rand.NewPCG(1, 0))
 	for range 5000 {
 		offset := ids.Offset(random.IntN(1000))
 		model[offset] = random.Int64N(200)

@@ -1,0 +1,132 @@
+package schedule
+
+import (
+	"bytes"
+	"context"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
+
+var (
+	errUnknownTopic = errcode.New(errcode.UnknownShard, "the topic does not exist")
+	errNotCopied    = errcode.New(errcode.InvalidRequest, "no mirror is copying the topic")
+	errOtherTopic   = errcode.New(errcode.InvalidRequest, "the source has created the topic again")
+)
+
+// copyState is what a table knows about the pages that it has applied since it was loaded.
+type copyState struct {
+	checkpoint Checkpoint
+	// pass counts the copies from the start. While one is incomplete, a schedule that it has not listed may be gone.
+	pass       uint64
+	incomplete bool
+}
+
+// PageUpdate changes the schedules of a mirrored topic.
+type PageUpdate struct {
+	Topic ids.TopicID
+	Page  []byte
+}
+
+func (s *Service) topicByID(id ids.TopicID) (*metadata.Topic, error) {
+	image := s.opts.Image()
+	t := image.TopicByID(id)
+	if t == nil {
+		return nil, errUnknownTopic
+	}
+	return t, CheckAvailable(image, t)
+}
+
+// ApplyPage applies u to a topic that a mirror is copying, and waits for the commit. This node must lead its partition
+// 0. It returns the page's Next, unless the copy did not have its Since and has ignored it.
+func (s *Service) ApplyPage(ctx context.Context, u PageUpdate) (checkpoint Checkpoint, _ error) {
+	t, err := s.topicByID(u.Topic)
+	if err != nil {
+		return checkpoint, err
+	}
+	page, err := DecodePage(u.Page)
+	if err != nil {
+		return checkpoint, err
+	}
+	if page.Next == (Checkpoint{}) {
+		if ok, err := s.hasTable(ctx, t); !ok {
+			return checkpoint, err
+		}
+	}
+	err = s.commit(ctx, t, func(table *Table) (err error) {
+		switch topic := table.currentTopic(); {
+		case table.writable || !topic.ReadOnly():
+			return errNotCopied // a late page would undo the ticks and changes here
+		case page.Topic != topic.Mirror.SourceID:
+			return errOtherTopic // that topic's lack of schedules must not delete these
+		case page.Since == Checkpoint{} || page.Since == table.copy.checkpoint:
+			err = table.applyPage(page)
+		}
+		checkpoint = table.copy.checkpoint
+		return err
+	})
+	return checkpoint, err
+}
+
+// applyPage can be interrupted anywhere, because each schedule changes within one batch, to a state that it had on the
+// source.
+func (t *Table) applyPage(p *Page) error {
+	if err := t.tx.CheckCapacity(); err != nil {
+		return err
+	}
+	if p.Since == (Checkpoint{}) {
+		t.copy = copyState{pass: t.copy.pass + 1, incomplete: true}
+	}
+	for i := range p.entries {
+		if err := t.applyEntry(&p.entries[i]); err != nil {
+			return err
+		}
+	}
+	t.copy.checkpoint = p.Next
+	if !p.Complete {
+		return nil
+	}
+	if t.copy.incomplete {
+		t.copy.incomplete = false
+		t.deleteUnlisted()
+	}
+	// After a failover, the search finds the ticks that were copied later than this page.
+	t.putMark(p.mark)
+	return nil
+}
+
+func (t *Table) deleteUnlisted() {
+	for _, s := range t.schedules.Values() {
+		if s.listedIn != t.copy.pass {
+			t.delete(s)
+		}
+	}
+}
+
+func (t *Table) applyEntry(e *pageEntry) error {
+	defer t.tx.Split()
+	s, _ := t.schedules.Get(e.name)
+	switch {
+	case e.kind == wholeEntry && (s == nil || !bytes.Equal(s.def.encode(nil), e.def.encode(nil))):
+		// The source has applied the limit on the number. The copy can exceed it until deleteUnlisted has run.
+		if t.schedules.Len() >= 2*MaxPerTopic {
+			return errInvalidPage
+		}
+		if err := t.admitMemory(s, e.def); err != nil {
+			return err
+		}
+		s = t.ensure(e.name)
+		t.putDefinition(s, e.def)
+	case s == nil:
+		return nil
+	case e.kind == deletionEntry:
+		t.delete(s)
+		return nil
+	}
+	s.listedIn = t.copy.pass
+	if !s.hasProgress || s.progress != e.progress {
+		t.putProgress(s, e.progress)
+	}
+	return nil
+}

@@ -1,0 +1,223 @@
+package schedule
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+// The first byte of a key in the state log. Package queue numbers its own types from 1. See FORMAT.md.
+const (
+	definitionRecord byte = 64 + iota
+	progressRecord
+	markRecord
+)
+
+const (
+	flagHasAt = 1 << iota
+	flagCopied
+	firstUnknownFlag
+)
+
+var errInvalidRecord = errors.New("invalid schedule record")
+
+// Owns reports whether Table.Apply handles the state record with the given key.
+func Owns(key []byte) bool { return len(key) > 0 && definitionRecord <= key[0] && key[0] <= markRecord }
+
+// stored is the value of a definitionRecord. It is immutable once it is part of a table.
+type stored struct {
+	Definition
+	author Author
+	copied bool // by a mirror, and not set here since
+}
+
+// progress is the value of a progressRecord.
+type progress struct {
+	nextMs    int64 // 0 if the schedule is done
+	lastMs    int64 // the due time of the latest tick, or 0
+	writtenMs int64 // when that was written
+	skipped   int64
+	// offset and epoch are those of the latest tick. offset is ids.NoOffset if the timing has had none.
+	offset ids.Offset
+	epoch  ids.LeaderEpoch
+}
+
+func appendNumber(dst []byte, n int64) []byte { return binary.AppendVarint(dst, n) }
+
+// appendBytes keeps nil apart from an empty slice.
+func appendBytes(dst, b []byte) []byte {
+	if b == nil {
+		return appendNumber(dst, -1)
+	}
+	return append(appendNumber(dst, int64(len(b))), b...)
+}
+
+func appendText(dst []byte, text string) []byte {
+	return append(appendNumber(dst, int64(len(text))), text...)
+}
+
+func (d *stored) encode(dst []byte) []byte {
+	var flags int64
+	if d.Timing.HasAt {
+		flags |= flagHasAt
+	}
+	if d.copied {
+		flags |= flagCopied
+	}
+	for _, n := range []int64{flags, d.Timing.AtMs, d.Timing.EveryMs} {
+		dst = appendNumber(dst, n)
+	}
+	for _, text := range []string{d.Timing.Cron, d.Timing.TimeZone, d.author.Principal, d.author.User, d.author.Access} {
+		dst = appendText(dst, text)
+	}
+	dst = appendNumber(appendBytes(dst, d.Value), int64(len(d.Headers)))
+	for _, h := range d.Headers {
+		dst = appendBytes(appendBytes(dst, h.Key), h.Value)
+	}
+	return dst
+}
+
+func (p progress) encode(dst []byte) []byte {
+	for _, n := range [...]int64{p.nextMs, p.lastMs, p.writtenMs, p.skipped, int64(p.offset), int64(p.epoch)} {
+		dst = appendNumber(dst, n)
+	}
+	return dst
+}
+
+// decoder reads what the append functions have written. After a failure it returns zeros.
+type decoder struct {
+	rest   []byte
+	failed bool
+}
+
+func (d *decoder) number(lowest, highest int64) int64 {
+	n, size := binary.Varint(d.rest)
+	if d.failed || size <= 0 || n < lowest || n > highest {
+		d.failed = true
+		return 0
+	}
+	d.rest = d.rest[size:]
+	return n
+}
+
+// view returns a part of the input.
+func (d *decoder) view() []byte {
+	n := d.number(-1, int64(len(d.rest)))
+	if d.failed = d.failed || n > int64(len(d.rest)); d.failed || n < 0 {
+		return nil
+	}
+	b := d.rest[:n:n]
+	d.rest = d.rest[n:]
+	return b
+}
+
+func (d *decoder) text() string { return string(d.view()) }
+
+// done reports whether all input was read and valid.
+func (d *decoder) done() bool { return !d.failed && len(d.rest) == 0 }
+
+const (
+	// maxTimeMs leaves room for an interval after maxAtMs, and keeps all sums of times from overflowing.
+	maxTimeMs = 1 << 50
+	maxNumber = 1 << 62
+)
+
+func (d *decoder) definition(name string) *stored {
+	flags := d.number(0, firstUnknownFlag-1)
+	def := Definition{Name: name, Timing: Timing{
+		HasAt: flags&flagHasAt != 0, AtMs: d.number(0, maxAtMs), EveryMs: d.number(0, MaxEveryMs),
+		Cron: d.text(), TimeZone: d.text(),
+	}}
+	author := Author{Principal: d.text(), User: d.text(), Access: d.text()}
+	def.Value = d.view()
+	for range d.number(0, MaxHeaders) {
+		def.Headers = append(def.Headers, recordbatch.RecordHeader{Key: d.view(), Value: d.view()})
+	}
+	// The timing is checked only when it is used. A zone that this node lacks must not make the queues unavailable.
+	d.failed = d.failed || def.checkRecord() != nil
+	return &stored{Definition: def.owned(), author: author, copied: flags&flagCopied != 0}
+}
+
+func (d *decoder) progress() progress {
+	return progress{
+		nextMs: d.number(0, maxTimeMs), lastMs: d.number(0, maxTimeMs), writtenMs: d.number(0, maxTimeMs),
+		skipped: d.number(0, maxNumber), offset: d.offset(), epoch: ids.LeaderEpoch(d.number(-1, 1<<31-1)),
+	}
+}
+
+func (d *decoder) offset() ids.Offset { return ids.Offset(d.number(int64(ids.NoOffset), maxNumber)) }
+
+// Apply replays a record for which Owns is true. A nil value is a tombstone.
+func (t *Table) Apply(key, value []byte) error {
+	kind, name, d := key[0], string(key[1:]), decoder{rest: value}
+	if hasName := kind != markRecord; hasName != (CheckName(name) == nil) || !hasName && name != "" {
+		return errInvalidRecord
+	}
+	s, _ := t.schedules.Get(name)
+	switch {
+	case kind == markRecord && value == nil:
+		t.mark = ids.NoOffset
+	case kind == markRecord:
+		t.mark = d.offset()
+	case value == nil && s != nil:
+		t.forget(s) // both records are deleted in one batch
+	case value == nil:
+	case kind == definitionRecord:
+		t.define(t.ensure(name), d.definition(name))
+	default:
+		// Compaction can leave the progress before the definition.
+		s = t.ensure(name)
+		s.progress, s.hasProgress = d.progress(), true
+	}
+	if value != nil && !d.done() {
+		return errInvalidRecord
+	}
+	return nil
+}
+
+func (t *Table) put(kind byte, name string, value []byte) {
+	t.key = append(append(t.key[:0], kind), name...)
+	t.tx.Put(t.key, value)
+}
+
+// putDefinition stores a definition of s. A new schedule also needs putProgress, before the next tx.Split.
+func (t *Table) putDefinition(s *schedule, d *stored) {
+	t.define(s, d)
+	t.value = d.encode(t.value[:0])
+	t.put(definitionRecord, s.name, t.value)
+	t.journal.noteDefinition(s)
+}
+
+// putProgress stores p, and sets the timer of s.
+func (t *Table) putProgress(s *schedule, p progress) {
+	s.progress, s.hasProgress = p, true
+	t.value = p.encode(t.value[:0])
+	t.put(progressRecord, s.name, t.value)
+	t.journal.noteProgress(s)
+	t.setProblem(s, "")
+	t.setTimer(s)
+}
+
+func (t *Table) delete(s *schedule) {
+	t.forget(s)
+	t.put(definitionRecord, s.name, nil)
+	t.put(progressRecord, s.name, nil)
+	t.tx.Split()
+	if t.journal != nil && !t.journal.noteDeletion(s, t.schedules.Len()) {
+		t.dropJournal()
+	}
+}
+
+func (t *Table) putMark(offset ids.Offset) {
+	if offset == t.mark {
+		return
+	}
+	t.mark = offset
+	if offset == ids.NoOffset {
+		t.put(markRecord, "", nil)
+	} else {
+		t.put(markRecord, "", appendNumber(nil, int64(offset)))
+	}
+}

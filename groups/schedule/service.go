@@ -1,0 +1,115 @@
+package schedule
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica"
+)
+
+// Stream is partition 0 of a topic, during one term of this node.
+type Stream interface {
+	Term() *replica.Term
+	// Confirm blocks until the leadership is confirmed.
+	Confirm(context.Context) error
+	// HasStateLog reports whether the partition has a queue state log.
+	HasStateLog() bool
+	// CheckSchemas returns the error with which the topic would reject a record for its schema IDs.
+	CheckSchemas(key, value []byte, headers []recordbatch.RecordHeader) error
+	// Publish writes an uncompressed batch within the tenant's quotas, and waits for its commit. Unless ctx is done, the batch is
+	// not appended after Publish has returned.
+	Publish(ctx context.Context, principal string, batch []byte, payloadBytes int) (_ ids.Offset, timestampMs int64, _ error)
+}
+
+// Host runs the machines that hold the tables. Its methods are like those of projection.Shards and projection.Runtime.
+// The shard is that of the stream.
+type Host interface {
+	Do(shard ids.ShardID, request func(*Table) error) error
+	LoadAndDo(ctx context.Context, shard ids.ShardID, request func(*Table) error) error
+	EachLoaded(visit func(*Table))
+}
+
+// Options configures a Service. Stream and Image are required.
+type Options struct {
+	// Stream returns partition 0 of a topic if this node leads it, and opens it if necessary.
+	Stream func(*metadata.Topic) (Stream, error)
+	Image  func() *metadata.Image
+	// CheckAuthor fails while the author with the given Author.Access may not write to a topic. It may be nil.
+	CheckAuthor func(m *metadata.Image, t *metadata.Topic, access string) error
+
+	Memory     *budget.Budget
+	Logger     *zap.Logger
+	Registerer prometheus.Registerer
+	Now        func() time.Time // the cluster's clock
+}
+
+// Service serves the schedules of the topics whose partition 0 this node leads. It is safe for concurrent use.
+type Service struct {
+	opts    Options
+	host    Host
+	metrics *metrics
+
+	mu      sync.Mutex // a leaf lock
+	queued  []func(context.Context)
+	started await.Signal
+}
+
+// New returns a Service. It starts no goroutines, and no tick is written until Run is called.
+func New(opts Options, host Host) *Service {
+	opts.Memory = cmp.Or(opts.Memory, budget.New(budget.Unlimited))
+	opts.Logger = cmp.Or(opts.Logger, zap.NewNop()).Named("schedule")
+	if opts.Now == nil {
+		opts.Now = time.Now
+	}
+	s := &Service{opts: opts, host: host}
+	s.metrics = newMetrics(s)
+	return s
+}
+
+// Run writes the ticks and logs the warnings, until ctx is done.
+func (s *Service) Run(ctx context.Context) {
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	tasks.Go(func() { await.Every(ctx, warningLogInterval, s.logWarnings) })
+	for {
+		s.mu.Lock()
+		queued, started := s.queued, s.started.Next()
+		s.queued = nil
+		s.mu.Unlock()
+		for _, task := range queued {
+			tasks.Go(func() { task(ctx) })
+		}
+		select {
+		case <-started:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// startTask makes Run call task in a goroutine.
+func (s *Service) startTask(task func(context.Context)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.queued = append(s.queued, task)
+	s.started.Broadcast()
+}
+
+func (s *Service) nowMs() int64 { return s.opts.Now().UnixMilli() }
+
+func (s *Service) checkAuthor(t *metadata.Topic, access string) error {
+	if access == "" || s.opts.CheckAuthor == nil {
+		return nil
+	}
+	return s.opts.CheckAuthor(s.opts.Image(), t, access)
+}

@@ -1,0 +1,271 @@
+package schedule
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+const (
+	// A step is limited, because it has the runtime's lock while it takes its ticks and stores their progress.
+	maxStepTicks = 4096
+	maxStepBytes = 4 << 20
+	// A batch is small, because a worker's claim reads all of it.
+	maxBatchBytes        = 32 << 10
+	maxConcurrentBatches = 16
+
+	// A rejected tick is tried again after as long as it is late, within these limits.
+	minRetryDelay = 100 * time.Millisecond
+	maxRetryDelay = 3 * time.Second
+)
+
+// tick is a due tick and its outcome. The writer reads only the schedule's immutable definition without the lock.
+type tick struct {
+	s      *schedule
+	def    *stored
+	series times
+	dueMs  int64
+	alone  bool
+
+	outcome progress // valid if err is nil; skipped is only the increase
+	err     error
+	// quiet is set if err is no problem of this schedule, or is reported for its author.
+	quiet bool
+}
+
+// writer is the task that writes a table's ticks. It takes steps until none is due.
+type writer struct {
+	t       *Table
+	timings compiler
+}
+
+func (w *writer) run(ctx context.Context) {
+	// An error means that the table is no longer in use. Its successor continues at the stored mark.
+	for ctx.Err() == nil {
+		ticks, mustSearch, err := w.takeDue()
+		switch {
+		case err != nil:
+		case mustSearch:
+			err = w.search(ctx)
+		case len(ticks) == 0:
+			return
+		default:
+			err = w.step(ctx, ticks)
+		}
+		if err != nil {
+			return
+		}
+	}
+}
+
+// takeDue returns the ticks of the next step. If there is nothing to do, it ends the task.
+func (w *writer) takeDue() (ticks []tick, mustSearch bool, _ error) {
+	t := w.t
+	err := t.update(func() {
+		if mustSearch = t.mustSearch; mustSearch {
+			return
+		}
+		now := t.s.opts.Now()
+		for n, bytes := 0, 0; n < maxStepTicks && bytes < maxStepBytes; n++ {
+			s := t.timers.PopExpired(now)
+			if s == nil {
+				break
+			}
+			if s.progress.nextMs == 0 {
+				t.delete(s)
+				continue
+			}
+			s.inFlight = true
+			ticks = append(ticks, tick{s: s, def: s.def, dueMs: s.progress.nextMs, alone: s.alone})
+			bytes += s.def.maxTickBytes()
+		}
+		t.hasTask = len(ticks) > 0
+	})
+	return ticks, mustSearch, err
+}
+
+// step writes ticks, and stores their progress.
+func (w *writer) step(ctx context.Context, ticks []tick) error {
+	t := w.t
+	batches := w.plan(ticks)
+	if len(batches) > 0 {
+		// The mark must be committed before any tick, or the next leader would not look for them. This also commits the
+		// definitions, so that no tick comes from a request that then fails.
+		committed, err := t.commit(func() { t.putMark(t.stream.Term().Bounds().End) })
+		if err != nil {
+			return err
+		}
+		if err := <-committed; err != nil {
+			for i := range ticks {
+				ticks[i].fail(err)
+			}
+			batches = nil
+		}
+	}
+	var calls errgroup.Group
+	calls.SetLimit(maxConcurrentBatches)
+	for _, batch := range batches {
+		calls.Go(func() error { return w.publish(ctx, batch) })
+	}
+	publishErr := calls.Wait()
+	if err := ctx.Err(); err != nil {
+		return err // a batch may still be queued, so only the next leader can tell whether it was written
+	}
+	return t.update(func() {
+		for i := range ticks {
+			t.finish(&ticks[i])
+		}
+		// Some errors leave open whether the batch was written. A search is cheap, so it follows all of them.
+		if t.mustSearch = publishErr != nil; !t.mustSearch {
+			t.putMark(ids.NoOffset) // after the progress, so that any prefix of these records is safe
+		}
+		t.stepEnded.Broadcast()
+	})
+}
+
+// plan fails the ticks that must not be written, and divides the others into batches that have one author each.
+func (w *writer) plan(ticks []tick) (batches [][]*tick) {
+	type openBatch struct {
+		index, bytes int
+		denied       error
+	}
+	topic, open := w.t.currentTopic(), map[Author]*openBatch{}
+	limit := min(maxBatchBytes, int(topic.Config.MaxMessageBytes)-recordbatch.HeaderSize)
+	for i := range ticks {
+		k := &ticks[i]
+		b := open[k.def.author]
+		if b == nil {
+			b = &openBatch{index: -1, denied: w.t.s.checkAuthor(topic, k.def.author.Access)}
+			open[k.def.author] = b
+		}
+		k.series, k.err = w.timings.compile(k.def.Timing)
+		switch size := k.def.maxTickBytes(); {
+		case b.denied != nil:
+			k.err, k.quiet = b.denied, true
+		case k.err != nil:
+		case k.alone:
+			batches = append(batches, []*tick{k})
+		case b.index < 0 || b.bytes+size > limit:
+			b.index, b.bytes, batches = len(batches), size, append(batches, []*tick{k})
+		default:
+			b.bytes, batches[b.index] = b.bytes+size, append(batches[b.index], k)
+		}
+	}
+	return batches
+}
+
+// publish writes one batch, and sets the outcomes of its ticks.
+func (w *writer) publish(ctx context.Context, ticks []*tick) error {
+	size, payloadBytes := recordbatch.HeaderSize, 0
+	for _, k := range ticks {
+		size, payloadBytes = size+k.def.maxTickBytes(), payloadBytes+len(k.def.Name)+k.def.recordBytes()
+	}
+	w.t.s.opts.Memory.Charge(int64(size))
+	defer w.t.s.opts.Memory.Release(int64(size))
+	b := recordbatch.NewBuilder(make([]byte, 0, size), recordbatch.BuilderOptions{})
+	for _, k := range ticks {
+		k.def.appendTick(b, k.dueMs)
+	}
+	var offset ids.Offset
+	var timestampMs int64
+	batch, err := b.Build()
+	if err == nil {
+		offset, timestampMs, err = w.t.stream.Publish(ctx, ticks[0].def.author.Principal, batch, payloadBytes)
+	}
+	if err != nil {
+		status := errcode.Of(err).HTTP().Status
+		rejectsContents := status == http.StatusBadRequest || status == http.StatusRequestEntityTooLarge
+		for _, k := range ticks {
+			k.fail(err)
+			if rejectsContents {
+				// One record can cause this, and must not block the others. Their own batches show which is at fault.
+				k.alone, k.quiet = true, len(ticks) > 1
+			}
+		}
+		return err
+	}
+	nowMs, epoch := w.t.s.nowMs(), w.t.stream.Term().EpochAt(offset)
+	for i, k := range ticks {
+		k.succeed(offset+ids.Offset(i), epoch, min(timestampMs, nowMs))
+		w.t.s.metrics.lateness.Observe(float64(nowMs-k.dueMs) / 1000)
+	}
+	return nil
+}
+
+func (k *tick) fail(err error) {
+	if k.err != nil {
+		return
+	}
+	kind := errcode.Of(err)
+	// After these errors another leader continues at once.
+	k.err, k.quiet = err, kind == errcode.NotLeader || kind == errcode.NoLeader || kind == errcode.LeadershipLost
+}
+
+// succeed records that the stream has the tick. A late tick stands for all times up to writtenMs.
+func (k *tick) succeed(offset ids.Offset, epoch ids.LeaderEpoch, writtenMs int64) {
+	writtenMs = max(writtenMs, k.dueMs) // the next tick must follow this one, whatever a clock does
+	k.outcome = progress{lastMs: k.dueMs, writtenMs: writtenMs, offset: offset, epoch: epoch}
+	k.outcome.nextMs, k.outcome.skipped = k.series.after(k.dueMs, writtenMs)
+}
+
+// finish stores the outcome of a tick, or sets the time of its retry.
+func (t *Table) finish(k *tick) {
+	s := k.s
+	s.inFlight = false
+	if s.def != k.def {
+		return // an operator has released the author's memory
+	}
+	if k.err == nil {
+		t.s.metrics.ticks.Inc()
+		t.s.metrics.skipped.Add(float64(k.outcome.skipped))
+		k.outcome.skipped += s.progress.skipped
+		s.alone = false
+		t.putProgress(s, k.outcome)
+		t.tx.Split()
+		return
+	}
+	now := t.s.opts.Now()
+	delay := min(max(now.Sub(time.UnixMilli(k.dueMs)), minRetryDelay), maxRetryDelay)
+	// Should the clock have gone back, the retry must still not come before the tick is due.
+	t.timers.Set(s, &s.timer, time.UnixMilli(max(now.Add(delay).UnixMilli(), k.dueMs)))
+	s.alone = k.alone
+	if k.quiet {
+		t.setProblem(s, "")
+	} else {
+		t.setProblem(s, describeProblem(k.err))
+	}
+}
+
+// update runs change under the runtime's lock. It fails if the table is no longer in use.
+func (t *Table) update(change func()) error {
+	return t.s.host.Do(t.topic.Shard(0), func(current *Table) error {
+		if current != t {
+			return errReloaded
+		}
+		change()
+		return nil
+	})
+}
+
+// commit is like update, and returns a channel for the outcome of all writes so far.
+func (t *Table) commit(change func()) (committed <-chan error, _ error) {
+	err := t.update(func() {
+		change()
+		committed = t.commitResult()
+	})
+	return committed, err
+}
+
+func (t *Table) commitResult() <-chan error {
+	result := make(chan error, 1)
+	t.tx.Reply(func(err error) { result <- err })
+	return result
+}
+
+var errReloaded = errcode.New(errcode.NotReady, "the schedules have been reloaded")
