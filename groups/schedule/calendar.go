@@ -35,16 +35,16 @@ type calendar struct {
 }
 
 func newCalendar(expression, zoneName string) (times, error) {
-	const form = "it needs the five fields minute, hour, day of month, month and day of week, as in \"30 2 * * MON\""
-	if len(expression) > maxCronBytes {
-		return nil, invalidf("cron must have at most %d bytes", maxCronBytes)
+	const form = "it needs the five fields minute, hour, day of month, month and day of week, as in 30 2 * * MON"
+	if len(expression) > maxCronBytes || strings.ContainsFunc(expression, func(r rune) bool { return r < ' ' || r > '~' }) {
+		return nil, invalidf("cron must have at most %d printable ASCII characters", maxCronBytes)
 	}
 	if strings.Contains(expression, "TZ=") { // the library would accept this prefix
 		return nil, invalidf("cron must not name a time zone: set time_zone")
 	}
 	parsed, err := cronParser.Parse(expression)
 	if err != nil {
-		return nil, invalidf("cron %.64q is invalid: %.200q; %s", expression, err, form)
+		return nil, invalidf("cron %.64q is invalid: %.200v; %s", expression, err, form)
 	}
 	spec, ok := parsed.(*cron.SpecSchedule)
 	if !ok {

@@ -66,7 +66,10 @@ func (d *Definition) firstTick(nowMs int64) (int64, error) {
 		return 0, err
 	}
 	firstMs := series.first(nowMs)
-	if firstMs == 0 && d.Timing.Cron != "" {
+	switch {
+	case d.Timing.isSingle() && firstMs < nowMs-keepDoneMs:
+		return 0, invalidf("at is %s, which is more than a day ago", time.UnixMilli(firstMs).UTC().Format(time.RFC3339))
+	case firstMs == 0:
 		return 0, invalidf("cron %.64q never matches a date", d.Timing.Cron)
 	}
 	return firstMs, nil
@@ -136,14 +139,9 @@ func (t *Table) set(old *schedule, d *stored) (*schedule, error) {
 		}
 		return old, nil
 	}
-	nowMs := t.s.nowMs()
-	firstMs, err := d.firstTick(nowMs)
+	firstMs, err := d.firstTick(t.s.nowMs())
 	if err != nil {
 		return nil, err
-	}
-	if d.Timing.isSingle() && firstMs < nowMs-keepDoneMs {
-		return nil, invalidf("at is %s, which is more than a day ago",
-			time.UnixMilli(firstMs).UTC().Format(time.RFC3339))
 	}
 	s := t.ensure(d.Name)
 	p := s.progress
