@@ -23,6 +23,9 @@ type avroSchema struct {
 	compiled *avro.Schema
 	// mayHaveDecimals is false if no type is a decimal.
 	mayHaveDecimals bool
+	// defaultSteps is the work to expand all defaults once; see countDefault.
+	defaultSteps int
+	worstCase    func() avroWorstCase // computed on first use
 	// scalars caches an *avro.Schema for each *avroType with attributes, and for the name of each type without.
 	scalars sync.Map
 }
@@ -107,7 +110,10 @@ func parseAvro(text string, refs []Source, lenient bool) (*Schema, error) {
 	}
 	// Recent versions of Confluent's registry require ASCII, but subjects with other letters must be able to evolve.
 	names := avro.WithLaxNames(avro.JavaNaming)
-	costErr := r.checkDefaultCost()
+	costErr, defaultSteps := r.checkDefaultCost(), 0
+	if costErr == nil { // otherwise the library gets no defaults
+		defaultSteps = r.steps
+	}
 	if lenient {
 		names = avro.WithLaxNames(nil)
 	} else if costErr != nil {
@@ -122,7 +128,10 @@ func parseAvro(text string, refs []Source, lenient bool) (*Schema, error) {
 	mayHaveDecimals := strings.Contains(compiled.String(), `"decimal"`)
 	return &Schema{
 		typ: Avro, text: plain, normalized: normalized, serialized: plain, inlined: root.canonical(false),
-		codec: &avroSchema{root: root, compiled: compiled, mayHaveDecimals: mayHaveDecimals},
+		codec: &avroSchema{
+			root: root, compiled: compiled, mayHaveDecimals: mayHaveDecimals, defaultSteps: defaultSteps,
+			worstCase: sync.OnceValue(func() avroWorstCase { return worstCaseOf(root) }),
+		},
 	}, nil
 }
 

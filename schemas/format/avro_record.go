@@ -13,10 +13,10 @@ import (
 
 var errMalformed = errors.New("the record is truncated or does not match the schema")
 
-func (s *avroSchema) encode(data []byte, _ string) ([]byte, error) {
+func (s *avroSchema) encode(in *input, _ string) ([]byte, error) {
 	var v any
-	err := s.compiled.DecodeJSON(data, &v, avro.TaggedUnions(), avro.RejectUnknownKeys())
-	if err := cmp.Or(s.checkInput(data, v), err); err != nil { // checkInput's errors give better advice
+	err := s.compiled.DecodeJSON(in.text, &v, avro.TaggedUnions(), avro.RejectUnknownKeys())
+	if err := cmp.Or(s.checkInput(in.text, v), err); err != nil { // checkInput's errors give better advice
 		return nil, err
 	}
 	return s.appendValue(nil, s.root, v, make([]string, 0, maxDepth)) // the capacity saves allocations

@@ -216,7 +216,7 @@ func (s *protoSchema) decode(payload []byte) ([]byte, error) {
 	return withUnknownFields(data, unknown)
 }
 
-func (s *protoSchema) encode(data []byte, name string) ([]byte, error) {
+func (s *protoSchema) encode(in *input, name string) ([]byte, error) {
 	file := s.recordFile()
 	messages := file.Messages()
 	if name == "" && messages.Len() > 0 {
@@ -236,8 +236,8 @@ func (s *protoSchema) encode(data []byte, name string) ([]byte, error) {
 		indexes = []byte{0} // the short form for the first message
 	}
 	message := dynamicpb.NewMessage(m)
-	if err := (protojson.UnmarshalOptions{Resolver: s.types}).Unmarshal(data, message); err != nil {
-		return nil, withFieldPath(err, data)
+	if err := (protojson.UnmarshalOptions{Resolver: s.types}).Unmarshal(in.text, message); err != nil {
+		return nil, withFieldPath(err, in.text)
 	}
 	return proto.MarshalOptions{Deterministic: true}.MarshalAppend(indexes, message)
 }

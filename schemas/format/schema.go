@@ -49,6 +49,7 @@ type Schema struct {
 	typ                          Type
 	text, normalized, serialized string
 	codec                        codec
+	documentBytes                int // the documentMemory of the text and its references
 	// These are set only for Protobuf, whose text is not canonical.
 	canonical, normalCanonical, numbering string
 	hasWrittenEntries                     bool
@@ -61,7 +62,7 @@ type codec interface {
 	// compare reports problems to c. The writer has the receiver's type.
 	compare(c *comparison, writer codec)
 	decode(payload []byte) ([]byte, error)
-	encode(data []byte, message string) ([]byte, error)
+	encode(in *input, message string) ([]byte, error)
 }
 
 // Parse parses and validates a schema. refs lists all transitive references, dependencies first. If a name occurs
@@ -98,6 +99,10 @@ func parse(t Type, text string, refs []Source, lenient bool) (s *Schema, err err
 	// Either form may be stored, and must then parse again.
 	if max(len(s.text), len(s.normalized)) > available {
 		return nil, errTooLargeFormatted
+	}
+	s.documentBytes = documentMemory(text)
+	for _, ref := range refs {
+		s.documentBytes += documentMemory(ref.Text)
 	}
 	return s, nil
 }
@@ -196,7 +201,11 @@ func (s *Schema) Decode(payload []byte) (json []byte, err error) {
 // the default is the first. Validation has no step limit, so a server must call EncodeLimited instead.
 func (s *Schema) Encode(json []byte, message string) (payload []byte, err error) {
 	defer containFailure(&err)
-	return s.codec.encode(json, message)
+	in, err := readInput(s.typ, json, 0)
+	if err != nil {
+		return nil, err
+	}
+	return s.codec.encode(in, message)
 }
 
 // comparison collects the problems of one compatibility check and limits its work.
