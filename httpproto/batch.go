@@ -3,13 +3,11 @@ package httpproto
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"encoding/json"
 	"math"
 	"strings"
 
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/internal/httpserver"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 )
@@ -36,12 +34,7 @@ func (c *call) elementReserver() func() error {
 		if limit := max(c.s.opts.Memory.Limit(), minElementMemory); count*elementBytes > limit {
 			return errcode.Newf(errcode.RecordListTooLarge, "the records need over %d bytes of memory: split the batch", limit)
 		}
-		ctx, cancel := context.WithTimeout(c.ctx, memoryWait)
-		defer cancel()
-		if c.s.memory.Acquire(ctx, &c.memory, elementsPerReservation*elementBytes) != nil {
-			return errcode.Newf(errcode.Overloaded, "%w", httpserver.ErrNoMemory)
-		}
-		return nil
+		return c.reserveMore(elementsPerReservation * elementBytes)
 	}
 }
 

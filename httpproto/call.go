@@ -18,6 +18,7 @@ import (
 	"github.com/felixlog/felix/internal/httpserver"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/schemas/serde"
 )
 
 const (
@@ -50,6 +51,7 @@ type call struct {
 	credential metadata.ClientCredential
 	memory     budget.Reservation
 	transfer   *httpserver.Transfer
+	subject    *serde.Subject // nil unless the request converts values
 }
 
 func (c *call) setClient(client *auth.Identity) {
@@ -64,7 +66,10 @@ func (c *call) reauthorize(op *operation) error {
 		return errcode.New(errcode.AuthenticationFailed, "the credential has expired or was revoked")
 	}
 	c.setClient(current)
-	return c.s.authorize(current, op)
+	if err := c.s.authorize(current, op); err != nil || c.subject == nil {
+		return err
+	}
+	return c.authorizeSubject(c.subject.Name)
 }
 
 func invalidf(format string, args ...any) error {
@@ -159,12 +164,20 @@ func jsonResponse(status int, v any) response {
 // reserve acquires the memory for a response with the given size of data.
 func (c *call) reserve(bytes int) error {
 	c.s.memory.Release(&c.memory)
-	if bytes <= httpserver.SmallBytes || c.s.memory.TryAcquire(&c.memory, copies*int64(bytes)) {
+	if bytes <= httpserver.SmallBytes {
+		return nil
+	}
+	return c.reserveMore(copies * int64(bytes))
+}
+
+// reserveMore adds to the request's memory.
+func (c *call) reserveMore(bytes int64) error {
+	if c.s.memory.TryAcquire(&c.memory, bytes) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, memoryWait)
 	defer cancel()
-	if c.s.memory.Acquire(ctx, &c.memory, copies*int64(bytes)) != nil {
+	if c.s.memory.Acquire(ctx, &c.memory, bytes) != nil {
 		return errcode.Newf(errcode.Overloaded, "%w", httpserver.ErrNoMemory)
 	}
 	return nil

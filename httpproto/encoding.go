@@ -9,23 +9,38 @@ import (
 // encoding is the form of keys and values that a client has chosen. If it is empty or "auto", the data decides.
 type encoding string
 
-const base64Encoding encoding = "base64"
+const (
+	base64Encoding encoding = "base64"
+	jsonEncoding   encoding = "json" // values are decoded by their schemas
+)
 
 func (e encoding) validate() error {
-	if e != "" && e != "auto" && e != base64Encoding {
-		return invalidf("encoding must be auto or base64")
+	if e != "" && e != "auto" && e != base64Encoding && e != jsonEncoding {
+		return invalidf("encoding must be auto, base64 or json")
 	}
 	return nil
 }
 
-// apply converts the records of a result in place. Leaders always use the automatic encoding.
-func (e encoding) apply(records [][]byte) {
-	if e != base64Encoding {
-		return
+// prepareEncoding checks that the client may use e on the topic of op. Call it before a job is claimed.
+func (c *call) prepareEncoding(e encoding, op *operation) error {
+	if e != jsonEncoding {
+		return nil
 	}
-	for i := range records {
-		records[i] = fieldsInBase64(fieldsInBase64(records[i], "key"), "value")
+	return c.openSubject(op)
+}
+
+// applyEncoding converts the records of a result in place. Leaders always use the automatic encoding. An error means
+// that some values have a schema_error that a repeat may not have. The records are complete even then.
+func (c *call) applyEncoding(e encoding, records [][]byte) error {
+	switch e {
+	case jsonEncoding:
+		return c.decodeValues(records)
+	case base64Encoding:
+		for i := range records {
+			records[i] = fieldsInBase64(fieldsInBase64(records[i], "key"), "value")
+		}
 	}
+	return nil
 }
 
 // fieldsInBase64 replaces each field name in the output of encodeRecord with name_base64.

@@ -44,6 +44,9 @@ func describeJob(c *call) (response, error) {
 	}
 	op := operation{Kind: opJob, Offset: ids.Offset(offset), MaxBytes: pageSize(1)}
 	t, err := c.openQueue(&op)
+	if err == nil {
+		err = c.prepareEncoding(form, &op)
+	}
 	if err != nil {
 		return response{}, err
 	}
@@ -60,7 +63,9 @@ func describeJob(c *call) (response, error) {
 			HTTP: errcode.HTTP{Status: http.StatusNotFound, Code: "not_found"}, message: errcode.ClientMessage(queue.ErrNoJob),
 		}
 	}
-	form.apply(res.Records)
+	if err := c.applyEncoding(form, res.Records); err != nil {
+		return response{}, err
+	}
 	_ = c.chargeQuota(metadata.ConsumerByteRate, len(res.Records[0])) // it rejects the next request
 	return response{status: http.StatusOK, body: append(res.Records[0], '\n')}, nil
 }

@@ -36,6 +36,9 @@ func (c *call) listQueue(name string, op operation) (response, error) {
 	}
 	op.Offset, op.Limit, op.MaxBytes = from, int(limit), pageSize(int(limit))
 	t, err := c.openQueue(&op)
+	if err == nil {
+		err = c.prepareEncoding(form, &op)
+	}
 	if err != nil {
 		return response{}, err
 	}
@@ -66,7 +69,9 @@ func (c *call) listQueue(name string, op operation) (response, error) {
 			partition, op.Offset = partition+1, 0
 		}
 	}
-	form.apply(items)
+	if err := c.applyEncoding(form, items); err != nil {
+		return response{}, err
+	}
 	next := "null"
 	if int(partition) < len(t.Partitions) {
 		next = fmt.Sprintf(`"%d:%d"`, partition, op.Offset)

@@ -26,6 +26,16 @@ paths:
         - {name: delay_ms, in: query, schema: {type: integer, minimum: 0}, description: Queues deliver the job after this time.}
         - {name: tombstone, in: query, schema: {type: boolean}, description: Stores a null value. The body must be empty.}
         - {name: topic_id, in: query, schema: {$ref: "#/components/schemas/TopicID"}}
+        - name: schema
+          in: query
+          description: >-
+            Encodes the body, which is JSON of up to 64 KiB, with this version of the subject TOPIC-value. It requires the
+            permission schema.read on that subject and its references. latest can be ten seconds old.
+          schema: {type: string, pattern: "^(latest|[1-9][0-9]*)$"}
+        - name: message
+          in: query
+          description: The Protobuf message for schema. The default is the first.
+          schema: {type: string, minLength: 1}
         - $ref: "#/components/parameters/idempotencyKey"
       requestBody: {$ref: "#/components/requestBodies/Value"}
       responses:
@@ -740,6 +750,9 @@ components:
         key_base64: {type: string, format: byte, nullable: true}
         value: {type: string, nullable: true}
         value_base64: {type: string, format: byte, nullable: true}
+        value_json: {description: "With the encoding json, the decoded value. It can be of any type."}
+        schema_id: {type: integer, description: The schema that has decoded value_json.}
+        schema_error: {type: string, description: "With the encoding json, why the value is in value_base64 instead."}
         headers:
           type: array
           items:
@@ -810,9 +823,12 @@ components:
     Receipts: {type: array, minItems: 1, maxItems: 1000, items: {type: string}}
     Encoding:
       type: string
-      enum: [auto, base64]
+      enum: [auto, base64, json]
       default: auto
-      description: With base64, keys, values and the values of headers are always in the fields with the suffix _base64.
+      description: >-
+        With base64, keys, values and the values of headers are always in the fields with the suffix _base64. With json, a
+        value that is not null is decoded by its schema, which must be one of the subject TOPIC-value. That requires the
+        permission schema.read on the subject and its references.
     Visibility:
       type: integer
       format: int64

@@ -40,6 +40,8 @@ type newRecord struct {
 	partition  int32
 	id         string // empty for none; see setID
 	givenMs    int64  // the timestamp that the sender has chosen, or 0
+	// source is the input from which a schema has encoded value, or nil. A repeat of the ID must have the same one.
+	source []byte
 
 	duplicate   bool
 	offset      ids.Offset // NoOffset in a topic that is only in memory
@@ -67,6 +69,9 @@ func produceOne(c *call) (response, error) {
 		return response{}, err
 	}
 	r, err := c.recordInQuery()
+	if err == nil {
+		err = c.encodeBody(&op, r) // first, because a write that is rejected must not leave a topic behind
+	}
 	if err != nil {
 		return response{}, err
 	}
@@ -89,7 +94,7 @@ func produceOne(c *call) (response, error) {
 	default:
 		r.partition = broker.PartitionOfKey(t, r.key)
 	}
-	if err == nil {
+	if err == nil && r.source == nil {
 		r.value, err = c.body(batchLimit(t))
 	}
 	if err != nil {

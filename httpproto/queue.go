@@ -111,7 +111,7 @@ func claimJobs(c *call) (response, error) {
 	if _, err := c.openQueue(&op); err != nil {
 		return response{}, err
 	}
-	if err := c.chargeQuota(metadata.ConsumerByteRate, 0); err != nil {
+	if err := cmp.Or(c.prepareEncoding(req.Encoding, &op), c.chargeQuota(metadata.ConsumerByteRate, 0)); err != nil {
 		return response{}, err
 	}
 	for start := time.Now(); ; {
@@ -142,7 +142,7 @@ func claimJobs(c *call) (response, error) {
 		case len(res.Records) == 0 && (lasting >= 0 || allFailed):
 			return response{}, route.WithoutRedirect(res.Outcomes[max(lasting, 0)].Err)
 		default:
-			req.Encoding.apply(res.Records)
+			_ = c.applyEncoding(req.Encoding, res.Records) // the jobs are claimed, so the worker needs their receipts
 			return c.recordsResponse("jobs", res.Records, `"visibility_ms":%d`, res.Duration.Milliseconds()), nil
 		}
 	}

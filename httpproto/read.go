@@ -61,6 +61,9 @@ func readRecords(c *call) (response, error) {
 		return response{}, err
 	}
 	t, err := c.openTopic(&op)
+	if err == nil {
+		err = c.prepareEncoding(form, &op)
+	}
 	if err == nil && from != nil {
 		err = c.checkCursor(from, &op, t)
 	}
@@ -88,7 +91,9 @@ func readRecords(c *call) (response, error) {
 		if len(res.Records) > 0 || !time.Now().Before(deadline) ||
 			!c.await(operation{Kind: opAwaitRecord, Namespace: op.Namespace, Name: op.Name, Topic: op.Topic, Offset: op.Offset},
 				c.leadersOf(op.Topic, partition), round, time.Until(deadline)) {
-			form.apply(res.Records)
+			if err := c.applyEncoding(form, res.Records); err != nil {
+				return response{}, err
+			}
 			next := cursor{cursorPosition{op.Topic, topicChecksum(&op), partition, op.Offset}, op.History}
 			return c.recordsResponse("records", res.Records, `"next_offset":%d,"end_offset":%d,"cursor":"%s"`,
 				res.Offset, res.End, next), nil

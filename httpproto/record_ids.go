@@ -88,7 +88,11 @@ func recordIDs(records []*newRecord) []broker.RecordID {
 	}
 	list := make([]broker.RecordID, len(records))
 	for i, r := range records {
-		list[i] = broker.NewRecordID(r.id, r.key, r.value)
+		compared := r.value
+		if r.source != nil { // the latest schema, and with it the value, can change between two tries
+			compared = r.source
+		}
+		list[i] = broker.NewRecordID(r.id, r.key, compared)
 	}
 	return list
 }

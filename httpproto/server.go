@@ -34,6 +34,7 @@ import (
 	"github.com/felixlog/felix/internal/logsample"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/schemas/serde"
 )
 
 //go:embed openapi.yaml
@@ -41,11 +42,14 @@ var openAPIDocument []byte
 
 // Options configures a Server. All fields are required.
 type Options struct {
-	Broker *broker.Broker
-	Router *route.Router
-	Queues *queue.Service
-	Caches *service.Caches
-	RPC    *rpc.Endpoint
+	Broker  *broker.Broker
+	Router  *route.Router
+	Queues  *queue.Service
+	Caches  *service.Caches
+	RPC     *rpc.Endpoint
+	Schemas *serde.Cache
+	// Registry returns the schema registry's API, which treats each request as one of an authenticated client.
+	Registry func(*auth.Identity, metadata.ClientCredential) http.Handler
 	// Identify checks a credential that the Authenticator of any node has returned.
 	Identify func(ctx context.Context, tenant string, c metadata.ClientCredential) (*auth.Identity, error)
 
@@ -134,7 +138,7 @@ func endpoints() []endpoint {
 	return []endpoint{
 		{
 			http.MethodPost, topic + "/records", "produce",
-			[]string{"key", "partition", "header", "delay_ms", "tombstone", "topic_id"},
+			[]string{"key", "partition", "header", "delay_ms", "tombstone", "topic_id", "schema", "message"},
 			produceOne,
 		},
 		{http.MethodPost, topic + "/batch", "produce_records", []string{"topic_id"}, produceRecords},

@@ -72,6 +72,9 @@ func (n *Node) openConsole(b *brokers.Client, now func() time.Time) (_ http.Hand
 		DefaultTenant: n.config.Kafka.DefaultTenant,
 		Logger:        n.rootLogger.Named("console"), Registerer: n.registry, Now: now,
 	})
+	if err == nil {
+		n.services.console.UseSchemaSlots(n.services.schemaSlots)
+	}
 	return n.services.console, err
 }
 

@@ -5,15 +5,19 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"net/netip"
 	"time"
 
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/httpproto"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/httpserver"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/schemas/serde"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/ports"
 )
@@ -85,6 +89,7 @@ func (n *Node) openHTTP(now func() time.Time) error {
 	s := &n.services
 	s.httpAPI = httpproto.New(httpproto.Options{
 		Broker: n.broker, Router: s.router, Queues: s.queues, Caches: s.caches, RPC: n.rpc, Identify: forwarded.Identify,
+		Schemas: serde.NewCache(s.schemaSlots), Registry: n.clientRegistry,
 		AutoCreateTopics: n.config.Kafka.AutoCreateTopics, MaxDecodedBytes: n.maxStoredDecodedBytes(),
 		Memory: n.memory.Share(budget.HTTPRequests), ClusterNow: n.clock.Latest, TokenNow: n.clock.Corrected,
 		Audit: n.auth.audit, Logger: n.rootLogger.Named("http"), Registerer: n.registry,
@@ -102,6 +107,15 @@ func (n *Node) openHTTP(now func() time.Time) error {
 		Max: n.descriptors.httpAPIConnections, Memory: n.memory.Share(budget.HTTPConnections), ConnBytes: httpConnectionBytes,
 	})
 	return nil
+}
+
+// clientRegistry implements httpproto.Options.Registry.
+func (n *Node) clientRegistry(client *auth.Identity, credential metadata.ClientCredential) http.Handler {
+	return n.services.schemaService.Handler(
+		func(*http.Request, netip.Addr) (*auth.Identity, metadata.ClientCredential, error) {
+			return client, credential, nil
+		},
+	)
 }
 
 // setHTTPReady sets the result of the health checks of the HTTP API and the schema registry.

@@ -380,6 +380,9 @@ func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOpti
 		}
 	}
 	n.openRouting(opts.Now)
+	if err := n.openSchemas(opts.Now); err != nil {
+		return err
+	}
 	if err := n.openHTTP(opts.Now); err != nil {
 		return err
 	}
@@ -387,9 +390,6 @@ func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOpti
 		if err := n.serveNative(ctx, opts.Now); err != nil {
 			return err
 		}
-	}
-	if err := n.openSchemas(opts.Now); err != nil {
-		return err
 	}
 	s := &n.services
 	s.stopMetadataWatch = n.tasks.start(ctx, func(ctx context.Context) { s.watchMetadata(ctx, n.broker) })

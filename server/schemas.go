@@ -8,6 +8,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/schemas"
+	"github.com/felixlog/felix/schemas/serde"
 )
 
 // bindSchemas binds the schema registry's listener, if it is enabled.
@@ -38,6 +39,7 @@ func (n *Node) openSchemas(now func() time.Time) error {
 	if n.broker != nil {
 		n.tasks.onStop(service.ServeRelayed())
 	}
+	n.services.schemaSlots = serde.NewSlots()
 	users := forwarded.Authenticator
 	n.services.localSchemas = service.Handler(access.NewHTTPAuthenticator(users, access.HTTPListener{}).Authenticate)
 	if n.listeners.schemas == nil {

@@ -25,6 +25,7 @@ import (
 	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/mirror"
 	"github.com/felixlog/felix/schemas"
+	"github.com/felixlog/felix/schemas/serde"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/txn"
 )
@@ -58,6 +59,7 @@ type services struct {
 	mirrors       *mirror.Service
 	mirrorGate    *mirror.Gate
 	schemaService *schemas.Service
+	schemaSlots   *serde.Slots       // shared by the HTTP API and the console
 	schemas       *httpserver.Closer // nil if the schema registry's listener is disabled
 	httpAPI       *httpproto.Server  // nil without the broker role
 	http          *httpserver.Closer // nil if the listener of the HTTP API is disabled

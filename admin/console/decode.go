@@ -17,20 +17,14 @@ import (
 const (
 	// schemaCacheTTL is the age at which a schemaCache is emptied. A long tail or search thereby notices new schemas,
 	// revoked permissions and the end of an outage.
-	schemaCacheTTL = 10 * time.Second
-	// maxSchemaLookups and maxSchemaWait limit the work to fill a schemaCache. Binary values that start with a zero
-	// can each appear to name another schema.
-	maxSchemaLookups = 256
-	maxSchemaWait    = 3 * time.Second
-	// maxSchemaLoads limits the schemas that a node fetches concurrently for its caches.
-	maxSchemaLoads = 4
-	// maxParsers limits the schemas that a node's console parses concurrently, to one for each of two tenants. A hostile
-	// schema can take hundreds of megabytes meanwhile; see SECURITY.md.
-	maxParsers = 2
+	schemaCacheTTL = serde.CacheTTL
+	// maxSchemaLookups and maxSchemaWait limit the work to fill a schemaCache.
+	maxSchemaLookups, maxSchemaWait = serde.MaxLookups, serde.MaxWait
+	maxSchemaLoads, maxParsers      = serde.MaxLoads, serde.MaxParsers
 	// maxCachedSchemaBytes limits the estimated memory of the schemas in all of a node's caches.
-	maxCachedSchemaBytes = 64 << 20
+	maxCachedSchemaBytes = serde.MaxCachedBytes
 	// maxEncodedBytes is the size of the largest key or value that is decoded.
-	maxEncodedBytes = 1 << 20
+	maxEncodedBytes = serde.MaxPayloadBytes
 )
 
 var (
@@ -38,6 +32,11 @@ var (
 	errSchemaMemory     = errors.New("the console's memory for schemas is in use. Try again, or use felixctl consume")
 	errTooLargeToDecode = errors.New("the console decodes at most 1 MiB. Use felixctl consume")
 )
+
+// UseSchemaSlots makes c share the node's limits on loading and parsing schemas. Call it before c serves a request.
+func (c *Console) UseSchemaSlots(slots *serde.Slots) {
+	c.schemaLoads, c.parsers = slots.Loads, slots.Parsers
+}
 
 // loadedSchema is the result of a lookup.
 type loadedSchema struct {

@@ -20,7 +20,8 @@ func TestHTTPGuideWorks(t *testing.T) {
 		`"key":null,"value":"cat.png","headers":[{"name":"felix-id","value":"upload-1"}]}],"visibility_ms":30000}`,
 		`{"failed":[]}`, `"name":"source","value":"web"`,
 		`"key":"\"carol\""`, "signed in", "precondition_failed", `{"value":1,"ttl_ms":`, `{"outcome":"cancelled"}`, `{"dead_letters":[]`,
-		`"value":"one more"`, `"duplicate":true`,
+		`"value":"one more"`, `"duplicate":true`, `"schema_id":1,"value_json":{"item":"tea"},"headers":[]}],"next_offset"`,
+		`"schema_id":1,"value_json":{"item":"tea"},"headers":[]}],"visibility_ms"`,
 	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the output lacks %q", want)

@@ -22,7 +22,7 @@ var allowedImports = map[string][]string{
 	"server": {
 		"admin/api", "admin/api/apitypes", "admin/backup", "admin/backup/archive", "admin/console",
 		"admin/console/brokers", "admin/health", "admin/release", "admin/action", "kafkaproto", "felixproto", "httpproto",
-		"schemas", "mirror",
+		"schemas", "schemas/serde", "mirror",
 		"groups", "txn", "cache", "cache/service", "broker", "broker/route/leader", "tier", "log", "log/recordbatch",
 		"controller", "metadata", "auth",
 		"client", // server/servertest returns a client configuration
@@ -51,6 +51,7 @@ var allowedImports = map[string][]string{
 	},
 	"httpproto": {
 		"groups", "cache", "cache/service", "broker", "broker/route/leader", "log/recordbatch", "metadata", "auth",
+		"schemas/serde", "schemas/format",
 	},
 
 	"groups":  {"broker/route/leader", "replica", "log/recordbatch", "metadata"},

@@ -2,4 +2,12 @@
 // value either starts with a zero byte and a big-endian schema ID of four bytes, or has its schema in a header.
 //
 // This package may change in any release; see docs/reference/compatibility.md.
+//
+// Decoder and Encoder are for a program with one user. A server converts for users that it does not trust, so it gives
+// each request a Subject, which works within the node's Slots and shares its Cache.
+//
+// # Locking
+//
+// The order is a key's turn in the Cache, a slot of Loads, and one of Parsers. The holder of a slot for parsing or
+// converting waits for nothing else. Cache.mu is a leaf lock.
 package serde

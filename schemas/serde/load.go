@@ -31,7 +31,7 @@ func Fetch(ctx context.Context, client *sr.Client, id string) (*Unparsed, error)
 	if err := client.Do(ctx, "GET", schemaPath(id, strings.Contains(id, "-")), nil, &stored); err != nil {
 		return nil, err
 	}
-	return (&loader{client: client}).fetch(ctx, 0, stored)
+	return (&loader{client: client, maxBytes: format.MaxBytes}).fetch(ctx, 0, stored)
 }
 
 // FetchVersion reads a version of a subject from the registry, or the latest one if version is -1.
@@ -40,7 +40,7 @@ func FetchVersion(ctx context.Context, client *sr.Client, subject string, versio
 	if err != nil {
 		return nil, err
 	}
-	return (&loader{client: client}).fetch(ctx, stored.ID, stored.Schema)
+	return (&loader{client: client, maxBytes: format.MaxBytes}).fetch(ctx, stored.ID, stored.Schema)
 }
 
 // Parse parses the schema with format.ParseLenient.
@@ -51,5 +51,9 @@ func (u *Unparsed) Parse() (*format.Schema, error) {
 // NewEncoder parses a result of FetchVersion, and returns its Encoder.
 func (u *Unparsed) NewEncoder() (*Encoder, error) {
 	schema, err := u.Parse()
-	return &Encoder{binary.BigEndian.AppendUint32([]byte{0}, uint32(u.id)), schema}, err
+	return &Encoder{appendPrefix(nil, u.id), schema}, err
+}
+
+func appendPrefix(dst []byte, id int) []byte {
+	return binary.BigEndian.AppendUint32(append(dst, 0), uint32(id))
 }

@@ -112,7 +112,7 @@ func (d *Decoder) lookUp(ctx context.Context, id string, isGUID bool) cached {
 	if e, ok := errors.AsType[*sr.ResponseError](c.err); c.err != nil && (!ok || e.StatusCode >= 500) {
 		d.outage = c
 	}
-	l := loader{client: d.client}
+	l := loader{client: d.client, maxBytes: format.MaxBytes}
 	if c.err == nil {
 		var unparsed *Unparsed
 		if unparsed, c.err = l.fetch(ctx, 0, stored); c.err == nil {
@@ -137,10 +137,11 @@ func schemaPath(id string, isGUID bool) string {
 
 // loader fetches the references of one schema.
 type loader struct {
-	client  *sr.Client
-	seen    []sr.SchemaReference
-	sources []format.Source
-	bytes   int
+	client   *sr.Client
+	maxBytes int // of all texts
+	seen     []sr.SchemaReference
+	sources  []format.Source
+	bytes    int
 }
 
 func (l *loader) fetch(ctx context.Context, id int, s sr.Schema) (*Unparsed, error) {
@@ -157,7 +158,7 @@ func (l *loader) addReferences(ctx context.Context, s sr.Schema) error {
 			continue
 		}
 		l.seen = append(l.seen, ref)
-		if len(l.seen) > format.MaxReferences || l.bytes > format.MaxBytes {
+		if len(l.seen) > format.MaxReferences || l.bytes > l.maxBytes {
 			return fmt.Errorf("the schema's references are %w", format.ErrTooLarge)
 		}
 		target, err := l.client.SchemaByVersion(sr.WithParams(ctx, sr.ShowDeleted), ref.Subject, ref.Version)

@@ -1,0 +1,304 @@
+package integration
+
+import (
+	"encoding/base64"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/internal/testhttp"
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/schemas/serde"
+	"github.com/felixlog/felix/server/servertest"
+)
+
+const (
+	saleV1    = `{"type":"record","name":"Sale","fields":[{"name":"item","type":"string"}]}`
+	saleV2    = `{"type":"record","name":"Sale","fields":[{"name":"item","type":"string"},{"name":"cups","type":"int","default":1}]}`
+	saleProto = `syntax = "proto3"; package shop; message Sale { string item = 1; } message Refund { string item = 2; }`
+	tea       = `{"item":"tea"}`
+
+	writeJSON = "POST /topics/jobs/records?schema=latest"
+	readJSON  = "GET /topics/jobs/partitions/0/records?encoding=json"
+)
+
+func (c *httpCluster) registry() testhttp.Client {
+	return testhttp.Client{T: c.t, Addr: c.Nodes[0].Addrs().SchemaRegistry}
+}
+
+// register returns the ID of a new version.
+func (c *httpCluster) register(subject, schemaType, schema string, references ...any) uint32 {
+	c.t.Helper()
+	body, _ := json.Marshal(map[string]any{"schemaType": schemaType, "schema": schema, "references": references})
+	var created struct{ ID uint32 }
+	c.must(json.Unmarshal([]byte(c.registry().Expect(200, "", "POST /subjects/"+subject+"/versions", string(body)).Body), &created))
+	return created.ID
+}
+
+func prefixed(id uint32, payload string) string {
+	return string(binary.BigEndian.AppendUint32([]byte{0}, id)) + payload
+}
+
+func inBase64(text string) string { return base64.StdEncoding.EncodeToString([]byte(text)) }
+
+// batchOf returns the body of a request to /batch.
+func batchOf(values ...string) string {
+	var records []string
+	for _, v := range values {
+		records = append(records, `{"value_base64":"`+inBase64(v)+`"}`)
+	}
+	return `{"records":[` + strings.Join(records, ",") + `]}`
+}
+
+func TestJSONIsEncodedAndDecodedInEachFormat(t *testing.T) {
+	testHTTP(t, 3, func(t *testing.T, c *httpCluster) {
+		for i, tc := range []struct{ schemaType, schema, query, payload string }{
+			{"AVRO", saleV1, "", "\x06tea"},
+			{"PROTOBUF", saleProto, "", "\x00\x0a\x03tea"},
+			{"PROTOBUF", saleProto, "&message=shop.Refund", "\x02\x02\x12\x03tea"},
+			{"JSON", `{"properties":{"item":{"type":"string"}}}`, "", tea},
+		} {
+			name := fmt.Sprint("t", i)
+			topic, queue := " /topics/"+name, " /topics/"+name+"/queues/q/"
+			c.createTopic(name, 1)
+			id := c.register(name+"-value", tc.schemaType, tc.schema)
+			c.via[0].Expect(400, "item", "POST"+topic+"/records?schema=latest"+tc.query, `{"item":7}`)
+			c.via[1].Expect(200, `"offset":0`, "POST"+topic+"/records?schema=1&key=k&header=h:v"+tc.query, `{ "item": "tea" }`)
+			c.via[2].Expect(200, inBase64(prefixed(id, tc.payload)), "GET"+topic+"/partitions/0/records?encoding=base64", "")
+
+			want := fmt.Sprintf(`"key":"k","schema_id":%d,"value_json":%s,"headers":[{"name":"h","value":"v"}]}`, id, tea)
+			c.via[2].Expect(200, want, "GET"+topic+"/partitions/0/records?encoding=json", "")
+			jobs := c.via[0].Expect(200, want, "POST"+queue+"claim", `{"encoding":"json"}`).Records()
+			c.via[1].Expect(200, want, "GET"+queue+"jobs?encoding=json", "")
+			c.via[1].Expect(200, "", "POST"+queue+"reject", receipts(jobs...)+`,"error":",\"value\":\"x"}`)
+			c.via[2].Expect(200, want, "GET"+queue+"dead-letters?encoding=json", "")
+			c.via[0].Expect(200, want, "GET"+queue+"jobs/0/0?encoding=json", "")
+		}
+	})
+}
+
+func TestInvalidJSONWritesStoreNothing(t *testing.T) {
+	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
+		const records = "POST /topics/jobs/records?"
+		c.via[0].Expect(404, `jobs-value has no version \"latest\"`, writeJSON, tea)
+		c.register("jobs-value", "AVRO", saleV1)
+		for _, tc := range []struct {
+			status              int
+			want, request, body string
+		}{
+			{404, `no version \"2\"`, records + "schema=2", tea},
+			{400, "schema must be", records + "schema=", tea},
+			{400, "schema must be", records + "schema=0", tea},
+			{400, "schema must be", records + "schema=-1", tea},
+			{400, "requires schema", records + "message=Sale", tea},
+			{400, "must name a Protobuf message", writeJSON + "&message=", tea},
+			{400, "only to Protobuf", writeJSON + "&message=Sale", tea},
+			{400, "tombstone has no value", writeJSON + "&tombstone=true", ""},
+			{400, "either schema or the header", writeJSON + "&header=" + serde.ValueHeader + ":x", tea},
+			{400, "the text is empty", writeJSON, ""},
+			{400, "version 1 of jobs-value", writeJSON, `{"item":"tea","cups":2}`},
+			{400, "duplicate", writeJSON, `{"item":"tea","item":"rum"}`},
+			{413, "65536", writeJSON, `{"item":"` + strings.Repeat("x", 64<<10) + `"}`},
+			{413, "nesting", writeJSON, strings.Repeat("[", 1000)},
+			{400, "unknown query parameter", "POST /topics/jobs/batch?schema=latest", batchOf(tea)},
+			{400, "unknown query parameter", "POST /topics/jobs?schema=latest", batchOf(tea)},
+			{400, "unknown query parameter", "POST /topics/jobs/partitions/0?schema=latest", batchOf(tea)},
+			{400, "unknown field", "POST /topics/jobs/batch", `{"records":[{"value_json":{}}]}`},
+			{404, "does not exist", "GET /topics/jobs/partitions", ""},
+		} {
+			c.via[0].Expect(tc.status, tc.want, tc.request, tc.body)
+		}
+		c.createTopic("jobs", 1)
+		c.via[0].Expect(200, `"offset":0`, "POST /topics/default%2Fjobs/records?schema=latest&tombstone=false", tea)
+	})
+}
+
+func TestRepeatedJSONIsADuplicateAfterLatestHasChanged(t *testing.T) {
+	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
+		const key = "Idempotency-Key: a"
+		c.register("jobs-value", "AVRO", saleV1)
+		c.via[0].Expect(200, `"duplicate":false`, writeJSON, tea, key)
+		c.register("jobs-value", "AVRO", saleV2)
+		time.Sleep(serde.CacheTTL)
+		c.via[0].Expect(200, `"duplicate":true`, writeJSON, tea, key)
+		c.via[0].Expect(422, "id_reused", writeJSON, `{"item":"rum"}`, key)
+		c.via[0].Expect(200, `"offset":1`, writeJSON, tea)
+		c.via[0].Expect(200, `"schema_id":2,"value_json":{"item":"tea","cups":1}`, readJSON, "")
+
+		c.register("sales-value", "PROTOBUF", saleProto)
+		c.via[0].Expect(200, "", "POST /topics/sales/records?schema=1&message=Sale", tea, key)
+		c.via[0].Expect(422, "id_reused", "POST /topics/sales/records?schema=1&message=Refund", tea, key)
+	})
+}
+
+func TestUndecodableValuesArriveInBase64(t *testing.T) {
+	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
+		c.register("archive-value", "AVRO", saleV1) // the registry names this subject for the ID
+		id, foreign := c.register("jobs-value", "AVRO", saleV1), c.register("other-value", "AVRO", `"string"`)
+		c.register("jobs-value", "AVRO", saleV2)
+		c.registry().Expect(200, "", "DELETE /subjects/jobs-value/versions/1", "")
+		for value, reason := range map[string]string{
+			"":                           "no schema ID",
+			`plain "text"`:               "no schema ID",
+			"\x00\x00\x01":               "schema ID",
+			prefixed(id, "\x06te"):       "schema 1 cannot decode the value",
+			prefixed(foreign, "\x06tea"): "jobs-value has no schema 2",
+			prefixed(99, "\x06tea"):      "jobs-value has no schema 99",
+		} {
+			c.via[0].Expect(200, "", "POST /topics/jobs/records", value)
+			got := c.via[0].Expect(200, `"value_base64":"`+inBase64(value)+`","schema_error":"`, jobsQueue+"claim", `{"encoding":"json"}`)
+			if !strings.Contains(got.Body, reason) || len(got.Records()) != 1 {
+				t.Errorf("%q: got %s, want %q", value, got.Body, reason)
+			}
+		}
+		c.via[0].Expect(200, "", "POST /topics/jobs/records?tombstone=true&header=h:v", "")
+		c.via[0].Expect(200, `"key":null,"value":null,"headers":[{"name":"h","value":"v"}]`, jobsQueue+"claim", `{"encoding":"json"}`)
+
+		var stored struct{ GUID string }
+		c.must(json.Unmarshal([]byte(c.registry().Call("GET /schemas/ids/1", "").Body), &stored))
+		var guid string
+		for hex := strings.ReplaceAll(stored.GUID, "-", ""); hex != ""; hex = hex[2:] {
+			guid += "%" + hex[:2]
+		}
+		const header = "&header=" + serde.ValueHeader + ":"
+		for query, value := range map[string]string{
+			"": prefixed(id, "\x06tea"), header + "%01" + guid: "\x06tea", header + "x" + header + "%00%00%00%00%01": "\x06tea",
+		} {
+			c.via[0].Expect(200, "", "POST /topics/jobs/records?key=k"+query, value)
+			c.via[0].Expect(200, `"schema_id":1,"value_json":`+tea, jobsQueue+"claim", `{"encoding":"json"}`)
+		}
+	})
+}
+
+func TestThousandsOfUnknownIDsDoNotKeepKnownOnesFromBeingDecoded(t *testing.T) {
+	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
+		known := prefixed(c.register("jobs-value", "AVRO", saleV1), "\x06tea")
+		values := []string{known}
+		for id := range uint32(1998) {
+			values = append(values, prefixed(100+id, "x"))
+		}
+		c.createTopic("jobs", 1)
+		c.via[0].Expect(200, "", "POST /topics/jobs/batch", batchOf(append(values, known)...))
+		for _, from := range []string{"0", "1000"} {
+			body := c.via[0].Expect(200, `"value_json":`+tea, readJSON+"&limit=1000&from="+from, "").Body
+			if n := strings.Count(body, "has no schema"); n > serde.MaxLookups || n+strings.Count(body, "too many schemas") != 999 {
+				t.Errorf("from %s: %d IDs were looked up: %.500s", from, n, body)
+			}
+		}
+	})
+}
+
+func TestJSONRequiresPermissionOnTheSubjectAndItsReferences(t *testing.T) {
+	testHTTP(t, 3, func(t *testing.T, c *httpCluster) {
+		const tenant = "/v1/tenants/default"
+		c.createTopic("jobs", 1)
+		c.register("sale", "AVRO", saleV1)
+		c.register("jobs-value", "AVRO", `["null","Sale"]`, map[string]any{"name": "Sale", "subject": "sale", "version": 1})
+		_, secret, _ := strings.Cut(string(c.Nodes[0].CallAPI("POST", tenant+"/users", apitypes.CreateUserRequest{Name: "app"})), `"secret":"`)
+		secret, _, _ = strings.Cut(secret, `"`)
+		app := testhttp.Client{T: t, Addr: "app:" + secret + "@" + c.via[0].Addr}
+		change := func(method, action, object string) {
+			c.Nodes[0].CallAPI(method, tenant+"/rbac/policies", apitypes.Policy{Subject: "user:app", Action: action, Object: object})
+		}
+		for _, action := range []string{"stream.publish", "stream.subscribe", "stream.manage"} {
+			change("POST", action, "stream:default/default/jobs")
+		}
+		const own, referenced = "subject:default/jobs-value", "subject:default/sale"
+		expectDenials := func() {
+			t.Helper()
+			app.Expect(403, own, writeJSON, tea)
+			app.Expect(403, own, jobsQueue+"claim", `{"encoding":"json"}`)
+			for _, path := range []string{"partitions/0/records", "queues/q/jobs", "queues/q/jobs/0/0", "queues/q/dead-letters"} {
+				app.Expect(403, own, "GET /topics/jobs/"+path+"?encoding=json", "")
+				app.Expect(200, "", "GET /topics/jobs/"+path, "")
+			}
+		}
+		change("POST", "schema.read", own)
+		app.Expect(403, referenced, writeJSON, tea) // from the registry
+
+		// Another user fills the cache.
+		c.via[0].Expect(200, "", writeJSON, tea)
+		c.via[0].Expect(200, tea, readJSON, "")
+		app.Expect(403, referenced, writeJSON, tea)
+		app.Expect(200, `"schema_error":"the request requires the permission schema.read on `+referenced, readJSON, "")
+		change("POST", "schema.read", referenced)
+		app.Expect(200, tea, readJSON, "")
+		change("DELETE", "schema.read", own)
+		expectDenials()
+
+		change("POST", "schema.read", own)
+		app.Expect(200, `"attempt":1,"partition":0,"offset":0`, jobsQueue+"claim", `{"encoding":"json"}`)
+		claim, read := later(app, jobsQueue+"claim", `{"encoding":"json","wait_ms":20000}`), later(app, readJSON+"&from=1&wait_ms=20000", "")
+		change("DELETE", "schema.read", own)
+		c.via[1].Expect(200, "", writeJSON, tea)
+		for _, got := range []testhttp.Response{<-claim, <-read} {
+			if got.Status != 403 {
+				t.Errorf("after the revocation: got %+v", got)
+			}
+		}
+	})
+}
+
+func TestHostileSchemasFailOnlyTheirOwnValues(t *testing.T) {
+	testutil.SlowWithRace(t)
+	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
+		choices := `{"$ref":"#/d0","d30":{"type":"integer"}`
+		for i := range 30 {
+			choices += fmt.Sprintf(`,"d%d":{"anyOf":[{"$ref":"#/d%d"},{"$ref":"#/d%[2]d"}]}`, i, i+1)
+		}
+		c.register("choices-value", "JSON", choices+"}")
+		c.via[0].Expect(413, "too many steps", "POST /topics/choices/records?schema=latest", "true")
+
+		long := c.register("long-value", "AVRO", `{"type":"int","doc":"`+strings.Repeat("x", 64<<10)+`"}`)
+		c.via[0].Expect(413, "64 KiB", "POST /topics/long/records?schema=latest", "1")
+		c.via[0].Expect(200, "", "POST /topics/long/records", prefixed(long, "\x02"))
+		c.via[0].Expect(200, `"schema_error":"schema `+strconv.Itoa(int(long))+` is too large`, "GET /topics/long/partitions/0/records?encoding=json", "")
+
+		// A few bytes stand for any number of elements.
+		id := c.register("jobs-value", "AVRO", `{"type":"array","items":{"type":"record","name":"R","fields":[{"name":"`+
+			strings.Repeat("n", 500)+`","type":"null"}]}}`)
+		elements := func(n int64) string { return prefixed(id, string(binary.AppendVarint(nil, n))+"\x00") }
+		c.via[0].Expect(200, "", "POST /topics/jobs/batch", batchOf(elements(1<<40), elements(12000), elements(12000), elements(12000), elements(1)))
+		body := c.via[0].Expect(200, "cannot decode the value: too large", readJSON, "").Body
+		if strings.Count(body, `"value_json"`) != 2 || strings.Count(body, "exceed 16 MiB") != 2 {
+			t.Errorf("got %d bytes, which end with %s", len(body), body[max(0, len(body)-500):])
+		}
+		c.via[0].Expect(200, `"value_json"`, readJSON+"&from=3", "")
+	})
+}
+
+func TestCachedSchemasOutlastAnOutageOfTheRegistry(t *testing.T) {
+	testHTTP(t, 3, func(t *testing.T, c *httpCluster) {
+		c.Nodes[0].CallAPI("POST", "/v1/tenants/default/namespaces/default/streams",
+			map[string]any{"stream": "t", "shards": 1, "durable": true, "replication_factor": 1, "consistency": "Leader"})
+		c.register("t-value", "AVRO", saleV1)
+		uncached := prefixed(c.register("t-value", "AVRO", saleV2), "\x06tea\x02")
+		const read, claimJobs = "GET /topics/t/partitions/0/records?encoding=json", "POST /topics/t/queues/q/claim"
+		survivor := c.leaderOf(0)
+		via := c.via[survivor]
+		via.Expect(200, "", "POST /topics/t/records?schema=1", tea)
+		via.Expect(200, tea, claimJobs, `{"encoding":"json","visibility_ms":600000}`)
+		via.Expect(200, "", "POST /topics/t/records", uncached)
+		for i, n := range c.Nodes {
+			if i != survivor {
+				n.Kill()
+			}
+		}
+		time.Sleep(serde.CacheTTL)
+		via.Expect(200, `"offset":2`, "POST /topics/t/records?schema=1", tea)
+		via.Expect(200, tea, read+"&limit=1", "")
+		via.Expect(503, "registry is busy or unavailable", "POST /topics/t/records?schema=latest", tea)
+		via.Expect(503, "registry is busy or unavailable", read, "")
+		via.Expect(503, "registry is busy or unavailable", "GET /topics/t/queues/q/jobs?encoding=json", "")
+		via.Expect(503, "registry is busy or unavailable", "GET /topics/t/queues/q/jobs/0/1?encoding=json", "")
+		claim := via.Expect(200, inBase64(uncached)+`","schema_error":"the schema registry`, claimJobs, `{"encoding":"json","count":2}`)
+		if !strings.Contains(claim.Body, `"value_json":`+tea) {
+			t.Errorf("the job with a cached schema was not decoded: %s", claim.Body)
+		}
+	}, servertest.WithSetting("node_expiry_timeout_ms", "600000")) // the lease outlasts the test
+}

@@ -1,0 +1,199 @@
+package httpproto
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json/jsontext"
+	"errors"
+	"math"
+	"net/http"
+	"slices"
+	"strconv"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/httpserver"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/schemas/format"
+	"github.com/felixlog/felix/schemas/serde"
+)
+
+// maxDecodedResponseBytes limits the JSON of all values in a response. A schema can expand a few bytes to megabytes.
+const maxDecodedResponseBytes = maxRecordBytes
+
+var errResponseFull = errors.New("the values of this response exceed 16 MiB of JSON: request fewer records")
+
+// openSubject sets c.subject to that for the values of op's topic, if the client may read it.
+func (c *call) openSubject(op *operation) error {
+	name := ids.StreamName(op.Namespace, op.Name) + "-value"
+	if err := c.authorizeSubject(name); err != nil {
+		return err
+	}
+	c.subject = &serde.Subject{
+		Cache: c.s.opts.Schemas, Name: name, Owner: c.client.Owner(), Incarnation: c.client.Incarnation,
+		Registry:  func() http.Handler { return c.s.opts.Registry(c.client, c.credential) },
+		Authorize: c.authorizeSubject,
+	}
+	return nil
+}
+
+// authorizeSubject must precede each use of a schema, because all users of a tenant share the cached ones.
+func (c *call) authorizeSubject(name string) error {
+	if c.client.Grants.AllowedSubject(auth.SchemaRead, c.client.Tenant, name) {
+		return nil
+	}
+	object := auth.Object{Kind: auth.SubjectObject, Tenant: c.client.Tenant, Leaf: name}
+	c.s.opts.Audit.Denied(actorOf(c.client), auth.SchemaRead.String(), object.String())
+	return errcode.Newf(errcode.UnauthorizedTopic, "the request requires the permission %s on %.600s",
+		auth.SchemaRead, object)
+}
+
+// schemaVersion returns the version with which a write encodes its body, or 0 if it stores the body as it is.
+func (c *call) schemaVersion(r *newRecord) (int, error) {
+	namesSchema := func(h recordbatch.RecordHeader) bool { return string(h.Key) == serde.ValueHeader }
+	switch {
+	case c.query.Has("message") && (!c.query.Has("schema") || c.query.Get("message") == ""):
+		return 0, invalidf("message must name a Protobuf message, and requires schema")
+	case !c.query.Has("schema"):
+		return 0, nil
+	case c.query.Get("tombstone") == "true":
+		return 0, invalidf("a tombstone has no value to encode: remove schema")
+	case slices.ContainsFunc(r.headers, namesSchema):
+		// Readers would take the schema from the header, and the value's prefix for data.
+		return 0, invalidf("give either schema or the header %s", serde.ValueHeader)
+	case c.query.Get("schema") == "latest":
+		return serde.Latest, nil
+	}
+	version, err := c.number("schema", 1, math.MaxInt32, 0)
+	if err != nil {
+		return 0, invalidf("schema must be latest, or the number of a version of the subject TOPIC-value")
+	}
+	return int(version), nil
+}
+
+// encodeBody sets the value and the source of r, if the request names a schema.
+func (c *call) encodeBody(op *operation, r *newRecord) error {
+	version, err := c.schemaVersion(r)
+	if version == 0 {
+		return err
+	}
+	if err := c.openSubject(op); err != nil {
+		return err
+	}
+	body, err := c.body(format.MaxEncodeBytes)
+	if err != nil {
+		return err
+	}
+	message := c.query.Get("message")
+	if r.value, err = c.subject.Encode(c.ctx, version, body, message); err != nil {
+		return conversionError(err)
+	}
+	// JSON has no zero byte, so no other body and message have the same source.
+	if r.source = body; message != "" {
+		r.source = slices.Concat(body, []byte{0}, []byte(message))
+	}
+	switch {
+	case len(r.value) > maxValueBytes:
+		return errcode.Newf(errcode.BatchTooLarge, "the encoded value exceeds the limit of %d bytes", maxValueBytes)
+	case len(r.value) > len(body): // the schema has added defaults
+		return c.reserve(len(r.value))
+	}
+	return nil
+}
+
+// conversionError gives an error of a serde.Subject its kind.
+func conversionError(err error) error {
+	kind := errcode.InvalidRequest
+	switch {
+	case errors.Is(err, serde.ErrUnavailable):
+		kind = errcode.NotReady
+	case errors.Is(err, serde.ErrDenied), errcode.Of(err) == errcode.UnauthorizedTopic:
+		kind = errcode.UnauthorizedTopic
+	case errors.Is(err, serde.ErrUnknownSchema):
+		kind = errcode.UnknownShard
+	case errors.Is(err, format.ErrTooLarge):
+		kind = errcode.BatchTooLarge
+	}
+	return errcode.New(kind, err.Error())
+}
+
+// decodeValues replaces the value of each record with its JSON, or with base64 and a schema_error. It returns the first
+// of those errors that is temporary.
+func (c *call) decodeValues(records [][]byte) (temporary error) {
+	decodedBytes, reservedBytes := 0, httpserver.SmallBytes
+	var stopped error // why no more values are decoded
+	for i, record := range records {
+		v, found := findValue(record)
+		if !found {
+			continue
+		}
+		var json []byte
+		var id int
+		err := stopped
+		if err == nil {
+			json, id, err = c.subject.Decode(c.ctx, v.data, schemaHeader(v.after))
+		}
+		if decodedBytes += len(json); decodedBytes > maxDecodedResponseBytes {
+			stopped, err = errResponseFull, errResponseFull
+		} else if decodedBytes > reservedBytes && stopped == nil {
+			more := max(decodedBytes-reservedBytes, min(reservedBytes, pageBytes))
+			stopped = c.reserveMore(copies * int64(more))
+			reservedBytes, err = reservedBytes+more, stopped
+		}
+		switch {
+		case err == nil:
+			records[i] = v.withJSON(id, json)
+			continue
+		case temporary != nil:
+		case errors.Is(err, serde.ErrUnavailable):
+			temporary = conversionError(err)
+		case errcode.Of(err) == errcode.Overloaded:
+			temporary = err
+		}
+		records[i] = v.withError(err)
+	}
+	return temporary
+}
+
+// valueField is a value in the output of encodeRecord, with the text around its field.
+type valueField struct{ before, data, after []byte }
+
+// findValue returns the first value in text. It finds none in a tombstone, or in a record without contents.
+func findValue(text []byte) (v valueField, found bool) {
+	v.before, text, _ = bytes.Cut(text, []byte(`,"value`)) // cannot occur within a string, whose quotes are escaped
+	var err error
+	if quoted, ok := bytes.CutPrefix(text, []byte(`_base64":"`)); ok {
+		quoted, v.after, found = bytes.Cut(quoted, []byte(`"`))
+		v.data, err = base64.StdEncoding.AppendDecode([]byte{}, quoted)
+	} else if quoted, ok := bytes.CutPrefix(text, []byte(`":`)); ok {
+		n := quotedLength(quoted)
+		v.data, err = jsontext.AppendUnquote([]byte{}, quoted[:n])
+		v.after, found = quoted[n:], true
+	}
+	return v, found && err == nil
+}
+
+// schemaHeader returns the value of the last serde.ValueHeader in the output of encodeRecord, or nil.
+func schemaHeader(record []byte) []byte {
+	at := bytes.LastIndex(record, []byte(`{"name":"`+serde.ValueHeader+`"`))
+	if at < 0 {
+		return nil
+	}
+	if v, found := findValue(record[at:]); found {
+		return v.data
+	}
+	return nil
+}
+
+func (v *valueField) withJSON(schemaID int, json []byte) []byte {
+	out := append(make([]byte, 0, len(v.before)+itemOverhead+len(json)+len(v.after)), v.before...)
+	out = strconv.AppendInt(append(out, `,"schema_id":`...), int64(schemaID), 10)
+	return append(append(append(out, `,"value_json":`...), json...), v.after...)
+}
+
+func (v *valueField) withError(err error) []byte {
+	out := append(slices.Clip(v.before), `,"value_base64":"`...)
+	out = append(base64.StdEncoding.AppendEncode(out, v.data), `",`...)
+	return append(appendText(out, "schema_error", err.Error()), v.after...)
+}
