@@ -76,6 +76,7 @@ var benchmarks = []benchmark{
 	{"cache", (*bench).keyValueCache, false},
 	{"http", (*bench).httpAPI, false},
 	{"ids", (*bench).recordIDs, false},
+	{"http-json", (*bench).jsonOverHTTP, false},
 }
 
 // optionalBenchmarks take a long time and much disk space, or need strace. They run only if -bench names them without a

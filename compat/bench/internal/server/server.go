@@ -73,6 +73,7 @@ type Server struct {
 	Native  string // native protocol address, if enabled
 	API     string // Felix's REST API address, if enabled
 	HTTP    string // Felix's HTTP API
+	Schemas string // Felix's schema registry
 	DataDir string
 	// StartupTime is the time from launch to the first successful readiness probe.
 	StartupTime time.Duration
@@ -179,6 +180,7 @@ func (s *Server) WaitReady(ctx context.Context) error {
 	return s.Process.WaitReady(ctx, func() bool {
 		addrs := harness.ReadReadyFile(readyFile(s.DataDir))
 		s.Metrics, s.Native, s.API, s.HTTP = addrs["metrics"], addrs["native"], addrs["api"], addrs["http"]
+		s.Schemas = addrs["schema_registry"]
 		return addrs != nil
 	})
 }
