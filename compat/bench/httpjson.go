@@ -21,17 +21,19 @@ const (
 	jsonBacklogRate = 20_000
 )
 
-// orderJSON has about 1 KiB, in 37 values.
-var orderJSON = func() []byte {
+// An order has about 1 KiB. The work for a schema grows with its values, of which these have 36 and 4.
+var orderWithItems, orderWithText = newOrder(8, 250), newOrder(0, 940)
+
+func newOrder(itemCount, noteBytes int) []byte {
 	var items []string
-	for i := range 8 {
+	for i := range itemCount {
 		items = append(items, fmt.Sprintf(`{"sku":"SKU-%04d","name":"%s","quantity":2,"price":19.5}`, i, strings.Repeat("i", 30)))
 	}
 	return fmt.Appendf(nil, `{"id":1234567,"customer":"%s","paid":true,"note":"%s","items":[%s]}`,
-		strings.Repeat("c", 30), strings.Repeat("n", 250), strings.Join(items, ","))
-}()
+		strings.Repeat("c", 30), strings.Repeat("n", noteBytes), strings.Join(items, ","))
+}
 
-// orderFormat is a way to store orderJSON. The raw one has no schema.
+// orderFormat is a way to store an order. The raw one has no schema.
 type orderFormat struct{ name, schemaType, schema string }
 
 var orderFormats = []orderFormat{
@@ -51,20 +53,25 @@ var orderFormats = []orderFormat{
 // orderTopic is a topic with orders in one format.
 type orderTopic struct {
 	orderFormat
-	api harness.HTTPAPI
+	api   harness.HTTPAPI
+	order []byte
 }
 
 // jsonOverHTTP compares values that the node converts by their schema with raw ones.
 func (b *bench) jsonOverHTTP(ctx context.Context) {
-	b.compareFormats(ctx, "write", "writes an order and waits for its acknowledgement", 0, (*orderTopic).write)
-	b.compareFormats(ctx, "read", "reads 100 orders", jsonPage, (*orderTopic).read)
-	b.compareFormats(ctx, "claim", "claims an order and acknowledges it, in two requests",
+	const write = "writes an order and waits for its acknowledgement"
+	b.compareFormats(ctx, "write", write+". It has 36 values", orderWithItems, 0, (*orderTopic).write)
+	b.compareFormats(ctx, "write-text", write+". It has 4 values", orderWithText, 0, (*orderTopic).write)
+	b.compareFormats(ctx, "read", "reads 100 orders of 36 values", orderWithItems, jsonPage, (*orderTopic).read)
+	b.compareFormats(ctx, "claim", "claims an order of 36 values and acknowledges it, in two requests", orderWithItems,
 		int(b.window.Seconds()*jsonBacklogRate), (*orderTopic).claim)
 }
 
 // compareFormats writes the given number of orders before each trial.
-func (b *bench) compareFormats(ctx context.Context, name, text string, orders int, call func(*orderTopic, context.Context) error) {
-	s := b.newScenario("http-json", name, "Each of 50 callers "+text+". An order is 1 KiB of JSON with 37 values. "+
+func (b *bench) compareFormats(
+	ctx context.Context, name, text string, order []byte, orders int, call func(*orderTopic, context.Context) error,
+) {
+	s := b.newScenario("http-json", name, "Each of 50 callers "+text+". An order is 1 KiB of JSON. "+
 		"Each caller has a connection, without TLS or credentials.",
 		"call/s", "p50 ms", "p99 ms", "server µs/call", report.ClientShare)
 	var variants []variant
@@ -75,7 +82,7 @@ func (b *bench) compareFormats(ctx context.Context, name, text string, orders in
 		variants, formats[f.name] = append(variants, v), f
 	}
 	topicOf := func(d *deployment) *orderTopic {
-		return &orderTopic{formats[d.variant.name], harness.HTTPAPI{d.felix.HTTP}}
+		return &orderTopic{formats[d.variant.name], harness.HTTPAPI{d.felix.HTTP}, order}
 	}
 	prepare := func(ctx context.Context, d *deployment) error {
 		return errors.Join(topicOf(d).register(ctx, d.felix.Schemas),
@@ -114,7 +121,7 @@ func (t *orderTopic) write(ctx context.Context) error {
 	if t.schema != "" {
 		request += "?schema=latest"
 	}
-	_, _, err := t.api.Do(ctx, request, nil, orderJSON)
+	_, _, err := t.api.Do(ctx, request, nil, t.order)
 	return err
 }
 

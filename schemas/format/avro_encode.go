@@ -26,6 +26,10 @@ func (s *avroSchema) appendValue(b []byte, t *avroType, v any, path []string) (_
 			}
 		}
 		return nil, errMalformed
+	case "string":
+		if text, ok := v.(string); ok && t.attributes == nil { // the commonest scalar; a logical type may have rules
+			return append(binary.AppendVarint(b, int64(len(text))), text...), nil
+		}
 	case "record":
 		for _, f := range t.fields {
 			if b, err = s.appendValue(b, f.typ, object[f.name], append(path, f.name)); err != nil {

@@ -3,6 +3,7 @@ package format
 import (
 	"cmp"
 	"encoding/binary"
+	"encoding/json/jsontext"
 	"errors"
 	"math"
 	"slices"
@@ -13,17 +14,20 @@ import (
 
 var errMalformed = errors.New("the record is truncated or does not match the schema")
 
+// usualDepth is a capacity for paths that saves allocations.
+const usualDepth = 8
+
 func (s *avroSchema) encode(in *input, _ string) ([]byte, error) {
 	var v any
 	err := s.compiled.DecodeJSON(in.text, &v, avro.TaggedUnions(), avro.RejectUnknownKeys())
 	if err := cmp.Or(s.checkInput(in.text, v), err); err != nil { // checkInput's errors give better advice
 		return nil, err
 	}
-	return s.appendValue(nil, s.root, v, make([]string, 0, maxDepth)) // the capacity saves allocations
+	return s.appendValue(make([]byte, 0, len(in.text)), s.root, v, make([]string, 0, usualDepth))
 }
 
 func (s *avroSchema) decode(payload []byte) ([]byte, error) {
-	d := avroDecoder{in: payload}
+	d := avroDecoder{in: payload, out: make([]byte, 0, 2*len(payload))}
 	d.value(s.root, 0)
 	if !d.require(len(d.in) == 0) {
 		return nil, d.err
@@ -91,7 +95,7 @@ func (d *avroDecoder) value(t *avroType, depth int) {
 			d.float(math.Float64frombits(binary.LittleEndian.Uint64(b)), 64)
 		}
 	case "string":
-		d.out = appendJSON(d.out, string(d.read(d.long())))
+		d.out, _ = jsontext.AppendQuote(d.out, d.read(d.long())) // invalid UTF-8 is replaced
 	case "bytes":
 		d.bytes(t, d.read(d.long()))
 	case "fixed":
@@ -121,7 +125,8 @@ func (d *avroDecoder) value(t *avroType, depth int) {
 
 func (d *avroDecoder) member(name string, t *avroType, depth int) {
 	if d.err == nil {
-		d.out = append(appendJSON(d.out, name), ':')
+		d.out, _ = jsontext.AppendQuote(d.out, name) // invalid UTF-8 is replaced
+		d.out = append(d.out, ':')
 		d.value(t, depth+1)
 		d.out = append(d.out, ',')
 	}

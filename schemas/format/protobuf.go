@@ -35,6 +35,8 @@ type protoSchema struct {
 	file  protoreflect.FileDescriptor
 	types *protoregistry.Types // resolves Any
 	bytes int                  // estimates the memory of file and types
+	// allOptional means that no message has a required field, which saves the library a traversal of each record.
+	allOptional bool
 }
 
 func parseProtobuf(text string, refs []Source) (*Schema, error) {
@@ -47,7 +49,8 @@ func parseProtobuf(text string, refs []Source) (*Schema, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Schema{typ: Protobuf, codec: &protoSchema{root.file, messageTypes(root.file), l.memoryBytes}}
+	types := messageTypes(root.file)
+	s := &Schema{typ: Protobuf, codec: &protoSchema{root.file, types, l.memoryBytes, !hasRequiredFields(types)}}
 	if root.printed != "" {
 		s.text, s.normalized = root.printed, root.printed
 	} else {

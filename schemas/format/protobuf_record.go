@@ -134,6 +134,14 @@ func messageTypes(root protoreflect.FileDescriptor) *protoregistry.Types {
 	return types
 }
 
+func hasRequiredFields(types *protoregistry.Types) (found bool) {
+	types.RangeMessages(func(t protoreflect.MessageType) bool {
+		found = t.Descriptor().RequiredNumbers().Len() > 0
+		return !found
+	})
+	return found
+}
+
 func fieldCost(f protoreflect.FieldDescriptor, valueBytes int) int {
 	cost := len(f.TextName()) // that of an extension is qualified
 	if oneof := f.ContainingOneof(); oneof != nil {
@@ -195,14 +203,16 @@ func (s *protoSchema) decode(payload []byte) ([]byte, error) {
 		return nil, err
 	}
 	message, types := dynamicpb.NewMessage(m), s.types
-	if err := (proto.UnmarshalOptions{Resolver: types}).Unmarshal(d.in, message); err != nil {
+	if err := (proto.UnmarshalOptions{Resolver: types, AllowPartial: s.allOptional}).Unmarshal(d.in, message); err != nil {
 		return nil, err
 	}
 	if err := budget.scanAny(message, types); err != nil {
 		return nil, err
 	}
 	// Protobuf does not store 0, false or "". Without them, a filter could not find those values.
-	data, err := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true, Resolver: types}.Marshal(message)
+	data, err := protojson.MarshalOptions{
+		UseProtoNames: true, EmitDefaultValues: true, Resolver: types, AllowPartial: s.allOptional,
+	}.Marshal(message)
 	if err != nil {
 		return nil, err
 	}
@@ -236,10 +246,12 @@ func (s *protoSchema) encode(in *input, name string) ([]byte, error) {
 		indexes = []byte{0} // the short form for the first message
 	}
 	message := dynamicpb.NewMessage(m)
-	if err := (protojson.UnmarshalOptions{Resolver: s.types}).Unmarshal(in.text, message); err != nil {
+	options := protojson.UnmarshalOptions{Resolver: s.types, AllowPartial: s.allOptional}
+	if err := options.Unmarshal(in.text, message); err != nil {
 		return nil, withFieldPath(err, in.text)
 	}
-	return proto.MarshalOptions{Deterministic: true}.MarshalAppend(indexes, message)
+	// Unmarshal has checked the required fields.
+	return proto.MarshalOptions{Deterministic: true, AllowPartial: true}.MarshalAppend(indexes, message)
 }
 
 // errorPosition captures the line and the column in an error of package protojson. Both count from 1.
