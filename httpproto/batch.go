@@ -3,7 +3,10 @@ package httpproto
 import (
 	"bytes"
 	"cmp"
-	"encoding/json"
+	jsonv1 "encoding/json"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
+	"errors"
 	"math"
 	"strings"
 
@@ -46,23 +49,26 @@ func givenPartition(n *int64) (int32, error) {
 	return int32(*n), checkRange("partition", n, 0, metadata.MaxPartitions)
 }
 
-// givenRecord has the fields of a record that was read, a delay and an ID.
+// givenRecord has the fields of a record that was read, a delay and an ID. Each has a tag, because a name in another
+// case is slower to find.
 type givenRecord struct {
-	Key, Value  *string
-	KeyBytes    []byte `json:"key_base64"`
-	ValueBytes  []byte `json:"value_base64"`
-	Headers     json.RawMessage
-	Partition   *int64
-	DelayMs     int64 `json:"delay_ms"`
-	ID          *string
-	Offset      int64 // the leader assigns it anew
-	TimestampMs int64 `json:"timestamp_ms"`
+	Key         *string       `json:"key"`
+	Value       *string       `json:"value"`
+	KeyBytes    []byte        `json:"key_base64"`
+	ValueBytes  []byte        `json:"value_base64"`
+	Headers     streamedField `json:"headers"`
+	Partition   *int64        `json:"partition"`
+	DelayMs     int64         `json:"delay_ms"`
+	ID          *string       `json:"id"`
+	Offset      int64         `json:"offset"` // the leader assigns it anew
+	TimestampMs int64         `json:"timestamp_ms"`
 }
 
 type givenHeader struct {
-	Name, Value *string
-	NameBytes   []byte `json:"name_base64"`
-	ValueBytes  []byte `json:"value_base64"`
+	Name       *string `json:"name"`
+	Value      *string `json:"value"`
+	NameBytes  []byte  `json:"name_base64"`
+	ValueBytes []byte  `json:"value_base64"`
 }
 
 // eitherEncoding returns the bytes of a field that is given as text or in base64, or nil.
@@ -78,20 +84,26 @@ func eitherEncoding(field string, text *string, data []byte) ([]byte, error) {
 
 // parseRecords decodes records that have the format of a read. Their delays count from nowMs.
 func parseRecords(body []byte, nowMs int64, reserve func() error) (records []*newRecord, _ error) {
-	var req struct{ Records json.RawMessage }
-	if err := decodeStrictly(body, &req); err != nil {
-		return nil, err
+	var given givenRecord
+	var headers []recordbatch.RecordHeader
+	headersField := func(d *jsontext.Decoder) (err error) {
+		headers, err = decodeHeaders(d, reserve)
+		return err
 	}
-	err := decodeObjects(req.Records, strictJSON, reserve, func(given *givenRecord) error {
+	var req struct{ Records streamedField }
+	req.Records = recordsField(&records, reserve, func(d *jsontext.Decoder) (*newRecord, error) {
+		given, headers = givenRecord{Headers: headersField}, nil
+		if err := json.UnmarshalDecode(d, &given); err != nil {
+			return nil, err
+		}
 		key, keyErr := eitherEncoding("key", given.Key, given.KeyBytes)
 		value, valueErr := eitherEncoding("value", given.Value, given.ValueBytes)
 		partition, partitionErr := givenPartition(given.Partition)
-		headers, headersErr := parseHeaders(given.Headers, reserve)
 		delayErr := checkRange("delay_ms", &given.DelayMs, 0, maxDuration.Milliseconds())
 		timestampErr := checkRange("timestamp_ms", &given.TimestampMs, recordbatch.NoTimestamp, math.MaxInt64)
 		idErr := checkExplicitID(given.ID, records)
-		if err := cmp.Or(keyErr, valueErr, partitionErr, headersErr, delayErr, timestampErr, idErr); err != nil {
-			return err
+		if err := cmp.Or(keyErr, valueErr, partitionErr, delayErr, timestampErr, idErr); err != nil {
+			return nil, err
 		}
 		if given.DelayMs > 0 {
 			headers = append(headers, deliveryHeader(nowMs+given.DelayMs))
@@ -101,25 +113,61 @@ func parseRecords(body []byte, nowMs int64, reserve func() error) (records []*ne
 		if given.ID != nil {
 			r.setID(*given.ID)
 		}
-		records = append(records, r)
-		return nil
+		return r, nil
 	})
-	return decodedRecords(records, err)
+	err := decodeStrictly(body, &req)
+	return nonEmpty(records, err)
 }
 
-// decodedRecords rejects an empty batch, and adds the position at which decoding has stopped to err.
-func decodedRecords(records []*newRecord, err error) ([]*newRecord, error) {
-	switch {
-	case err != nil:
-		return nil, errcode.Newf(errcode.Of(err), "record %d: %s", len(records), errcode.ClientMessage(err))
-	case len(records) == 0:
-		return nil, errNoRecords
+// recordsField returns the field that sets records. It adds the position at which decoding has stopped to an error.
+func recordsField(
+	records *[]*newRecord, reserve func() error, decode func(*jsontext.Decoder) (*newRecord, error),
+) streamedField {
+	return func(d *jsontext.Decoder) error {
+		*records = nil // the last of a repeated field counts
+		err := decodeObjects(d, reserve, func() error {
+			r, err := decode(d)
+			if err == nil {
+				*records = append(*records, r)
+			}
+			return err
+		})
+		if _, isSemantic := errors.AsType[*json.SemanticError](err); isSemantic {
+			err = malformedJSON(err)
+		}
+		if _, explained := errors.AsType[errcode.Kinder](err); !explained {
+			return err // nil or a syntax error, which has its own position
+		}
+		return errcode.Newf(errcode.Of(err), "record %d: %s", len(*records), errcode.ClientMessage(err))
+	}
+}
+
+// nonEmpty rejects an empty batch.
+func nonEmpty(records []*newRecord, err error) ([]*newRecord, error) {
+	if err != nil || len(records) == 0 {
+		return nil, cmp.Or(err, errNoRecords)
 	}
 	return records, nil
 }
 
-func parseHeaders(text []byte, reserve func() error) (headers []recordbatch.RecordHeader, _ error) {
-	err := decodeObjects(text, strictJSON, reserve, func(given *givenHeader) error {
+// parseHeaders is like decodeHeaders for a text, which is empty if the field is absent.
+func parseHeaders(text []byte, reserve func() error) (headers []recordbatch.RecordHeader, err error) {
+	field := streamedField(func(d *jsontext.Decoder) (err error) {
+		headers, err = decodeHeaders(d, reserve)
+		return err
+	})
+	if len(text) > 0 {
+		err = decodeStrictly(text, &field)
+	}
+	return headers, err
+}
+
+func decodeHeaders(d *jsontext.Decoder, reserve func() error) (headers []recordbatch.RecordHeader, _ error) {
+	err := decodeObjects(d, reserve, func() error {
+		var given givenHeader
+		if err := json.UnmarshalDecode(d, &given); err != nil {
+			return err
+		}
 		name, nameErr := eitherEncoding("name", given.Name, given.NameBytes)
 		value, valueErr := eitherEncoding("value", given.Value, given.ValueBytes)
 		if name == nil || string(name) == recordbatch.CommitHeader {
@@ -133,22 +181,22 @@ func parseHeaders(text []byte, reserve func() error) (headers []recordbatch.Reco
 
 // confluentRecord is a record in version 2 of the API of Confluent's REST proxy. That ignores unknown fields.
 type confluentRecord struct {
-	Key, Value json.RawMessage
+	Key, Value jsonv1.RawMessage
 	Partition  *int64
-	ID         json.RawMessage
+	ID         jsonv1.RawMessage
 	foreignFields
 }
 
 // foreignFields are those that Confluent's format lacks, and whose loss would change the meaning of a record.
 type foreignFields struct {
-	Headers    json.RawMessage
-	DelayMs    json.RawMessage `json:"delay_ms"`
-	KeyBytes   json.RawMessage `json:"key_base64"`
-	ValueBytes json.RawMessage `json:"value_base64"`
+	Headers    jsonv1.RawMessage
+	DelayMs    jsonv1.RawMessage `json:"delay_ms"`
+	KeyBytes   jsonv1.RawMessage `json:"key_base64"`
+	ValueBytes jsonv1.RawMessage `json:"value_base64"`
 }
 
 func (f *foreignFields) check() error {
-	for _, text := range []json.RawMessage{f.Headers, f.DelayMs, f.KeyBytes, f.ValueBytes} {
+	for _, text := range []jsonv1.RawMessage{f.Headers, f.DelayMs, f.KeyBytes, f.ValueBytes} {
 		switch string(text) {
 		case "", "null", "[]", "{}", "0":
 		default:
@@ -162,36 +210,32 @@ func (f *foreignFields) check() error {
 // parseBatch decodes a request of Confluent's format.
 func parseBatch(body []byte, isBinary bool, reserve func() error) (records []*newRecord, _ error) {
 	var req struct {
-		Records json.RawMessage
+		Records streamedField
 		foreignFields
 	}
-	if err := decodeJSON(body, &req, confluentJSON); err != nil {
-		return nil, err
-	}
-	if err := req.check(); err != nil {
-		return nil, err
-	}
-	err := decodeObjects(req.Records, confluentJSON, reserve, func(given *confluentRecord) error {
+	req.Records = recordsField(&records, reserve, func(d *jsontext.Decoder) (*newRecord, error) {
+		var given confluentRecord
+		if err := json.UnmarshalDecode(d, &given); err != nil {
+			return nil, err
+		}
 		key, keyErr := embeddedBytes(given.Key, isBinary)
 		value, valueErr := embeddedBytes(given.Value, isBinary)
 		if cmp.Or(keyErr, valueErr) != nil {
-			return invalidf("the key and value must be base64 strings or null")
+			return nil, invalidf("the key and value must be base64 strings or null")
 		}
 		if given.ID != nil && string(given.ID) != "null" { // the sender would rely on a check that is not made
-			return invalidf("Confluent's format has no id: set the header %s, or use POST /topics/TOPIC/batch",
+			return nil, invalidf("Confluent's format has no id: set the header %s, or use POST /topics/TOPIC/batch",
 				idempotencyHeader)
 		}
 		partition, err := givenPartition(given.Partition)
-		if err = cmp.Or(err, given.check()); err == nil {
-			records = append(records, &newRecord{key: key, value: value, partition: partition})
-		}
-		return err
+		return &newRecord{key: key, value: value, partition: partition}, cmp.Or(err, given.check())
 	})
-	return decodedRecords(records, err)
+	err := decodeJSON(body, &req, confluentJSON)
+	return nonEmpty(records, cmp.Or(err, req.check()))
 }
 
 // embeddedBytes returns the stored form of a key or value.
-func embeddedBytes(text json.RawMessage, isBinary bool) (data []byte, _ error) {
+func embeddedBytes(text jsonv1.RawMessage, isBinary bool) (data []byte, _ error) {
 	var out bytes.Buffer
 	switch {
 	case len(text) == 0 || string(text) == "null":
@@ -199,17 +243,17 @@ func embeddedBytes(text json.RawMessage, isBinary bool) (data []byte, _ error) {
 	case isBinary && text[0] != '"':
 		return nil, invalidf("not a string")
 	case isBinary:
-		err := json.Unmarshal(text, &data)
+		err := jsonv1.Unmarshal(text, &data)
 		return data, err
 	case text[0] == '"' && bytes.ContainsRune(text, '\\'):
 		// The proxy encodes a string again, so the partition of a key does not depend on how its sender escapes it.
 		var s string
-		e := json.NewEncoder(&out)
+		e := jsonv1.NewEncoder(&out)
 		e.SetEscapeHTML(false)
-		if json.Unmarshal(text, &s) == nil && !strings.ContainsRune(s, '\uFFFD') && e.Encode(s) == nil {
+		if jsonv1.Unmarshal(text, &s) == nil && !strings.ContainsRune(s, '\uFFFD') && e.Encode(s) == nil {
 			return bytes.TrimSuffix(out.Bytes(), []byte("\n")), nil
 		}
 	}
-	err := json.Compact(&out, text)
+	err := jsonv1.Compact(&out, text)
 	return out.Bytes(), err
 }

@@ -1,7 +1,6 @@
 package httpproto
 
 import (
-	"bytes"
 	jsonv1 "encoding/json"
 	"encoding/json/jsontext"
 	"encoding/json/v2"
@@ -9,7 +8,8 @@ import (
 	"reflect"
 	"strconv"
 	"strings"
-	"sync"
+
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 var (
@@ -36,45 +36,43 @@ func decodeJSON(body []byte, v any, opts json.Options) error {
 	return malformedJSON(err)
 }
 
-// jsonDecoders saves a decoder's 4 KiB string cache, which would otherwise be allocated for the headers of each record.
-var jsonDecoders = sync.Pool{New: func() any { return new(jsontext.Decoder) }}
+// streamedField is a field that is handled while it is decoded, so that the body is read only once.
+type streamedField func(*jsontext.Decoder) error
 
-// decodeObjects decodes an array one element at a time. text is valid JSON or empty.
-func decodeObjects[T any](text []byte, opts json.Options, reserve func() error, use func(*T) error) error {
-	if len(text) == 0 || string(text) == "null" {
-		return nil
-	}
-	d := jsonDecoders.Get().(*jsontext.Decoder)
-	d.Reset(bytes.NewBuffer(text), opts) // it reads a Buffer without copying
-	defer func() {
-		d.Reset(new(bytes.Buffer)) // the pool must not retain the body
-		jsonDecoders.Put(d)
-	}()
-	if token, _ := d.ReadToken(); token.Kind() != '[' {
+// UnmarshalJSONFrom implements json.UnmarshalerFrom.
+func (f *streamedField) UnmarshalJSONFrom(d *jsontext.Decoder) error { return (*f)(d) }
+
+// decodeObjects reads an array or null. It calls reserve and then decode for each element, which is an object.
+func decodeObjects(d *jsontext.Decoder, reserve, decode func() error) error {
+	token, err := d.ReadToken()
+	switch {
+	case err != nil || token.Kind() == 'n':
+		return err
+	case token.Kind() != '[':
 		return invalidf("records and headers must be arrays")
 	}
-	for d.PeekKind() != ']' {
+	for kind := d.PeekKind(); kind != ']' && kind != jsontext.KindInvalid; kind = d.PeekKind() {
 		if err := reserve(); err != nil {
 			return err
 		}
-		if d.PeekKind() != '{' {
+		if kind != '{' {
 			return invalidf("a record or header must be an object")
 		}
-		var element T
-		if err := json.UnmarshalDecode(d, &element); err != nil {
-			return malformedJSON(err)
-		}
-		if err := use(&element); err != nil {
+		if err := decode(); err != nil {
 			return err
 		}
 	}
-	return nil
+	_, err = d.ReadToken() // the end of the array, or the syntax error
+	return err
 }
 
 func malformedJSON(err error) error {
 	e, ok := errors.AsType[*json.SemanticError](err)
 	if !ok {
 		return invalidf("the body is not valid JSON: %s", strings.TrimPrefix(err.Error(), "jsontext: "))
+	}
+	if _, explained := errors.AsType[errcode.Kinder](e.Err); explained { // by a streamedField
+		return e.Err
 	}
 	// The text of e names Go types.
 	field := e.JSONPointer.LastToken()

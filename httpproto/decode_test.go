@@ -2,6 +2,7 @@ package httpproto
 
 import (
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 )
@@ -19,6 +20,15 @@ func TestBatchSyntax(t *testing.T) {
 		{`{"value":"\ud800"}`, "", "unpaired surrogate: send a record's binary data in"},
 		{`{}]} {`, "", "after top-level value"},
 		{`null`, "", "must be an object"},
+		{`{},{"headers":[{"name":1}]}`, "", `record 1: the body has a JSON number where it needs a string, at ".name"`},
+		{`{"headers":[{"value":"v"}]}`, "", "record 0: a header must have a name"},
+		{`{"headers":{}}`, "", "must be arrays"},
+		{`{"headers":null,"value":"a\n"}`, "a\n", ""},
+		{`{"value":"a","value":null,"value_base64":"Yg=="}`, "b", ""},
+		{`{"value":"","value_base64":"Yg=="}`, "", "set only one"},
+		{`{"value":"a"}],"records":[{"value":"b"}`, "b", ""},
+		{`{}],"records":null,"records":[`, "", "must have the form"},
+		{`{},`, "", "not valid JSON"},
 	} {
 		records, err := parseRecords([]byte(`{"records":[`+tc.record+`]}`), 0, func() error { return nil })
 		switch {
@@ -27,6 +37,14 @@ func TestBatchSyntax(t *testing.T) {
 		case err == nil && string(records[0].value) != tc.value:
 			t.Errorf("%s: got the value %q", tc.record, records[0].value)
 		}
+	}
+}
+
+func TestRecordsOfABatchShareNoFields(t *testing.T) {
+	body := `{"records":[{"key":"k","value":"v","partition":1,"headers":[{"name":"h"}]},{}]}`
+	records, err := parseRecords([]byte(body), 0, func() error { return nil })
+	if err != nil || len(records[0].headers) != 1 || !reflect.DeepEqual(records[1], &newRecord{partition: -1}) {
+		t.Errorf("got %v, %v", records, err)
 	}
 }
 

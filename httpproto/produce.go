@@ -29,6 +29,8 @@ const (
 	maxConcurrentOperations = 32
 	// recordOverhead is the most bytes that a record without headers takes beside its key and value.
 	recordOverhead = 20
+	// positionBytes is the usual size of a position in JSON.
+	positionBytes = 80
 
 	confluentType = "application/vnd.kafka.v2+json"
 )
@@ -109,7 +111,8 @@ func produceOne(c *call) (response, error) {
 	if err := c.publish(op, t, []*newRecord{r}); err != nil || r.err != nil {
 		return response{}, cmp.Or(err, r.err)
 	}
-	return jsonResponse(http.StatusOK, r.position()), nil
+	body := r.position().appendJSON(make([]byte, 0, positionBytes))
+	return response{status: http.StatusOK, body: append(body, '\n')}, nil
 }
 
 // authorizeWrite precedes the reading of a body and the creation of a topic.
@@ -142,6 +145,23 @@ type position struct {
 	Offset      *int64 `json:"offset"`
 	TimestampMs int64  `json:"timestamp_ms,omitempty"`
 	Duplicate   *bool  `json:"duplicate,omitempty"` // only if the record's ID was checked
+}
+
+// appendJSON is like json.Marshal, which is too slow for a batch of small records.
+func (p position) appendJSON(dst []byte) []byte {
+	dst = append(strconv.AppendInt(append(dst, `{"partition":`...), int64(p.Partition), 10), `,"offset":`...)
+	if p.Offset == nil {
+		dst = append(dst, "null"...)
+	} else {
+		dst = strconv.AppendInt(dst, *p.Offset, 10)
+	}
+	if p.TimestampMs != 0 {
+		dst = strconv.AppendInt(append(dst, `,"timestamp_ms":`...), p.TimestampMs, 10)
+	}
+	if p.Duplicate != nil {
+		dst = strconv.AppendBool(append(dst, `,"duplicate":`...), *p.Duplicate)
+	}
+	return append(dst, '}')
 }
 
 func (r *newRecord) position() position {
@@ -442,7 +462,7 @@ func (c *call) batchResponse(records []*newRecord, isConfluent bool) (response, 
 		unknown := func(r *newRecord) bool { return errcode.Of(r.err).HTTP() == errcode.HTTPOutcomeUnknown }
 		return response{}, records[max(slices.IndexFunc(records, unknown), 0)].err
 	}
-	resp, body := response{status: http.StatusOK}, []byte("{")
+	resp, body := response{status: http.StatusOK}, append(make([]byte, 0, positionBytes*(1+len(records))), '{')
 	if slices.ContainsFunc(records, func(r *newRecord) bool { return r.err != nil }) {
 		resp.status = http.StatusInternalServerError
 		remedy := "repeat those that have an error in offsets"
@@ -476,7 +496,6 @@ func (c *call) appendResults(body []byte, records []*newRecord, isConfluent bool
 		if isConfluent {
 			res.TimestampMs, res.Duplicate = 0, nil // some of its clients reject unknown fields
 		}
-		var shown any = &res
 		if r.err != nil {
 			e, code := c.errorOf(r.err), confluentFailure
 			if e.Status >= http.StatusTooManyRequests {
@@ -486,13 +505,15 @@ func (c *call) appendResults(body []byte, records []*newRecord, isConfluent bool
 			if !explained[r.partition] {
 				res.Error, explained[r.partition] = &e.message, true
 			}
-		} else if !isConfluent {
-			shown = &res.position
 		}
 		if i > 0 {
 			body = append(body, ',')
 		}
-		text, _ := json.Marshal(shown) // these types cannot fail
+		if r.err == nil && !isConfluent {
+			body = res.position.appendJSON(body)
+			continue
+		}
+		text, _ := json.Marshal(res) // this type cannot fail
 		body = append(body, text...)
 	}
 	return body
