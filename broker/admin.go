@@ -16,10 +16,11 @@ import (
 type Admin struct {
 	metadata Metadata
 	apply    func() // updates this node's shards to the latest image
-	// These hold Options.DefaultPartitions, DefaultReplicationFactor and AutoCreateNamespaces.
+	// These hold Options.DefaultPartitions, DefaultReplicationFactor, AutoCreateNamespaces and SchemaRegistryOff.
 	partitions        int32
 	replicationFactor func() int
 	createNamespaces  bool
+	registryOff       bool
 }
 
 // DefaultReplicationFactor is used when a topic is created with replication factor -1.
@@ -85,10 +86,22 @@ func (a *Admin) CreateTopics(ctx context.Context, caller *Caller, topics []NewTo
 			out.deny(i, TopicCreate, t.Namespace, t.Stream)
 			continue
 		}
+		if err := a.checkRegistry(t.Configs); err != nil {
+			out.results[i].Err = err
+			continue
+		}
 		out.include(i)
 		cmd.Topics = append(cmd.Topics, a.newTopic(caller, t))
 	}
 	return out.propose(ctx, a, caller, cmd)
+}
+
+// checkRegistry rejects topic configs that need the schema registry, if that is off.
+func (a *Admin) checkRegistry(configs map[string]string) error {
+	if !a.registryOff {
+		return nil
+	}
+	return a.metadata.Image().CheckWithoutRegistry(configs)
 }
 
 // newTopic converts a client's request to the controller's form, with a new topic ID and this broker's defaults.
@@ -180,6 +193,16 @@ func (a *Admin) AlterTopicConfigs(
 	for i := range topics {
 		ref, ok := a.resolve(caller, TopicAlterConfigs, &topics[i].Topic, i, out)
 		if !ok {
+			continue
+		}
+		set := map[string]string{}
+		for _, ch := range topics[i].Changes {
+			if ch.Op == kafkaconfig.ConfigSet {
+				set[ch.Name] = ch.Value
+			}
+		}
+		if err := a.checkRegistry(set); err != nil {
+			out.exclude(i, err)
 			continue
 		}
 		cmd.Topics = append(cmd.Topics, metadata.TopicConfigChange{
@@ -280,6 +303,11 @@ func newTopicResults(n int) *topicResults { return &topicResults{results: make([
 
 // include marks request item i as part of the command for the controller.
 func (o *topicResults) include(i int) { o.proposed = append(o.proposed, i) }
+
+// exclude fails request item i, which must be the latest one that was included.
+func (o *topicResults) exclude(i int, err error) {
+	o.proposed, o.results[i].Err = o.proposed[:len(o.proposed)-1], err
+}
 
 // deny fails request item i with an authorization error.
 func (o *topicResults) deny(i int, action Action, namespace, stream string) {

@@ -81,6 +81,7 @@ func (r *AppendResult) NeedsWait() bool { return r.NeedsSync || r.Level != repli
 //
 // Append shares the publish queue with native publishes. If the queue stays full for Options.PublishQueueWait, it
 // returns an *OverloadError. Invalid records yield an *errcode.RecordError or an error from package recordbatch.
+// It can also wait for the schema registry; see Schemas.Check.
 func (s *Shard) Append(in AppendInput) (AppendResult, error) {
 	res, err := s.append(in)
 	if in.DeferOutOfOrder && errors.Is(err, log.ErrOutOfOrderSequence) {
@@ -137,13 +138,18 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	if err != nil {
 		return AppendResult{}, err
 	}
-	cfg := s.Topic().Config
+	topic := s.Topic()
+	cfg := topic.Config
 	now := s.b.opts.LatestNow().UnixMilli()
 	batch, err := recordbatch.SplitProduce(in.Records)
 	if err != nil {
 		return AppendResult{}, err
 	}
-	checked, err := s.validate(batch, s.validateOptions(cfg, in, now))
+	options := s.validateOptions(cfg, in, now)
+	if options.SchemaIDs = acquireCollector(topic); options.SchemaIDs != nil {
+		defer collectors.Put(options.SchemaIDs)
+	}
+	checked, err := s.validate(batch, options)
 	if err != nil {
 		return AppendResult{}, err
 	}
@@ -155,6 +161,12 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	case log.IsNativeProducer(h.ProducerID):
 		return AppendResult{}, ErrNativeProducer
 	}
+	// The log reports this error, and only for a new batch. A producer's retry of a stored batch must succeed, even if
+	// validation has been switched on or the registry has failed since then.
+	var schemaErr error
+	if options.SchemaIDs != nil {
+		schemaErr = s.b.schemas.verify(topic, options.SchemaIDs)
+	}
 	owner := in.Owner
 	batch, h, owner, err = s.rewrite(cfg, batch, checked, owner, now)
 	if err != nil {
@@ -164,7 +176,8 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 		s.term.RequireFollowers()
 	}
 	res, err := s.appendScheduled(log.AppendInput{
-		Batch: batch, Owner: owner, Origin: log.OriginClient, Header: h, RejectNew: s.checkStorage(h, batch),
+		Batch: batch, Owner: owner, Origin: log.OriginClient, Header: h,
+		RejectNew:            cmp.Or(schemaErr, s.checkStorage(h, batch)),
 		RequireFirstSequence: in.RequireFirstSequence || in.DeferOutOfOrder, ResumeAfterMarker: in.WasDeferred,
 		Verification: in.Verification.log, User: in.User,
 	})
@@ -172,6 +185,9 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 		owner.Release()
 	}
 	if err != nil {
+		if errors.Is(err, schemaErr) {
+			s.b.schemas.countRejection(topic, err)
+		}
 		return AppendResult{}, err
 	}
 	if !in.DeferCommit {

@@ -8,7 +8,7 @@
 // API has no Kafka or QUIC types.
 //
 // Broker itself looks up, opens, writes to and maintains shards. Each other responsibility has its own type: Admin,
-// Leaders, Quotas, ProducerIDs, Files, Faults, Health and Status.
+// Leaders, Quotas, Schemas, ProducerIDs, Files, Faults, Health and Status.
 //
 // It also runs the goroutines that drive the replica.Manager: the transport, the proposer, the disk workers and the
 // health checks. See docs/design/self-healing.md.

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 
 	"github.com/felixlog/felix/internal/buf"
@@ -56,9 +57,10 @@ func (s *Shard) appendNative(p *Publication) (log.AppendResult, error) {
 	}
 	in := log.AppendInput{
 		Batch: batch, Owner: owner, Origin: log.OriginClient, Header: h, Sequence: p.Sequence, User: p.Caller.Owner().User,
+		RejectNew: p.schemaErr,
 	}
 	if p.Producer != 0 && s.Durable() {
-		in.RejectNew = s.account.CheckStorage()
+		in.RejectNew = cmp.Or(p.schemaErr, s.account.CheckStorage())
 	}
 	if p.Expected != ids.NoOffset {
 		in.Conditional, in.Expected = true, p.Expected

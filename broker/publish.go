@@ -2,6 +2,8 @@ package broker
 
 import (
 	"cmp"
+	"errors"
+	"slices"
 	"time"
 
 	"github.com/felixlog/felix/broker/internal/admission"
@@ -77,7 +79,7 @@ type Publication struct {
 	Admitted bool
 	// Done is called exactly once, even for FireAndForget, where it serves only for accounting. It may run on any
 	// goroutine, before Publish returns, or while the shard's next write waits for it, so it must not block. It may
-	// call Publish.
+	// call Publish, unless the topic validates schemas.
 	Done func(*Publication, PublishResult)
 
 	mode        PublishMode   // result of effectiveMode
@@ -88,6 +90,7 @@ type Publication struct {
 	offset      ids.Offset    // offset of the first record, once written
 	timestampMs int64         // of all records, once written
 	level       replica.Level // at which an OnCommit publish completes
+	schemaErr   error         // rejects the records unless they are a retry of stored ones
 	request     admission.Request
 	commit      commitWait
 }
@@ -111,13 +114,23 @@ type PublishResult struct {
 
 // Publish submits a native publish to a local shard and reports the result to p.Done. If the shard is idle and a
 // worker slot is free, the write runs on the calling goroutine. Otherwise Publish queues or rejects p without
-// waiting. Publishes to one shard are written in call order. The front end must authorize the caller first.
+// waiting for capacity. It waits only for the schema registry; see Schemas.Check. Publishes to one shard are written in
+// call order. The front end must authorize the caller first.
 func (b *Broker) Publish(p *Publication) {
 	s := p.Shard
 	p.reset()
 	if err := s.checkPublishable(p); err != nil {
 		p.finish(err)
 		return
+	}
+	if topic := s.Topic(); topic.Config.ValidatesSchemas() {
+		p.schemaErr = b.schemas.checkBatch(topic, p.Batch.Bytes())
+		// Only the append can tell whether a publish with a producer or IDs is a retry, which must succeed.
+		if p.schemaErr != nil && p.Producer == 0 && p.IDs == nil {
+			p.finish(p.schemaErr)
+			return
+		}
+		p.mode = p.effectiveMode() // the lease may have run low during a wait for the registry
 	}
 	if p.RequireInSync && s.Durable() {
 		var err error
@@ -192,7 +205,7 @@ func (s *Shard) countOverload(c *overloadMetrics, mode PublishMode) {
 // reset initializes p's internal state for a new call to Publish.
 func (p *Publication) reset() {
 	p.mode, p.charged, p.dup, p.reused, p.offset = p.effectiveMode(), false, false, false, ids.NoOffset
-	p.level, p.Outcomes = replica.Committed, nil
+	p.level, p.Outcomes, p.schemaErr = replica.Committed, nil, nil
 }
 
 // effectiveMode returns p.Mode, or the mode that the stream or the type of publish requires instead.
@@ -255,6 +268,9 @@ func (p *Publication) finish(err error) {
 	p.Batch.Release()
 	p.Batch = nil
 	m := p.Shard.b.metrics
+	if p.failedForSchema(err) {
+		p.Shard.b.schemas.countRejection(p.Shard.Topic(), p.schemaErr)
+	}
 	if err != nil {
 		p.countFailure(m, err)
 	} else {
@@ -275,6 +291,15 @@ func (p *Publication) finish(err error) {
 		}
 	}
 	p.Done(p, res)
+}
+
+// failedForSchema reports whether p.schemaErr has rejected any record of a publish with the result err.
+func (p *Publication) failedForSchema(err error) bool {
+	if p.schemaErr == nil {
+		return false
+	}
+	rejected := func(o RecordOutcome) bool { return errors.Is(o.Err, p.schemaErr) }
+	return errors.Is(err, p.schemaErr) || slices.ContainsFunc(p.Outcomes, rejected)
 }
 
 func (p *Publication) countSuccess(m *metrics) {

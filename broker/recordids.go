@@ -115,9 +115,9 @@ func (s *Shard) appendWithIDs(p *Publication, cfg *kafkaconfig.TopicConfig) (all
 	}
 	scratch := s.b.opts.Shared.Pool.Get(len(batch))
 	defer scratch.Release()
-	var failure error // rejects every later record that is new
+	failure := p.schemaErr // rejects every later record that is new
 	if !p.Admitted {
-		failure = s.account.CheckStorage()
+		failure = cmp.Or(failure, s.account.CheckStorage())
 	}
 	p.Outcomes = make([]RecordOutcome, len(p.IDs))
 	records := recordbatch.Records(h, batch[recordbatch.HeaderSize:])

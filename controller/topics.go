@@ -138,6 +138,9 @@ func putTopic(b *metadata.Builder, t *metadata.Topic) (*metadata.Topic, error) {
 	if err := b.Current().MetadataVersion().RequireConfigs(t.Overrides); err != nil {
 		return nil, err
 	}
+	if err := t.CheckSchemaValidation(); err != nil {
+		return nil, err
+	}
 	var existing map[string]string
 	if old := b.Current().TopicByID(t.ID); old != nil {
 		existing = old.Overrides

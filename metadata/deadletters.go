@@ -69,6 +69,9 @@ func DeadLetterTargetOf(m *Image, source *Topic, group string) (DeadLetterTarget
 		problem = "is not a durable stream; choose another topic"
 	case t.Config.CleanupCompact:
 		problem = "is compacted; set its cleanup.policy to delete"
+	case t.Config.ValidatesSchemas():
+		// A job often fails because its record is invalid, and one rejected copy would block all later ones.
+		problem = "validates schema IDs; switch that off, or choose another topic"
 	case !t.Config.AcceptsDeadLetters:
 		// Permission to write is not checked at the time of a copy, so the opt-in is the only control that the owner of
 		// the topic has.

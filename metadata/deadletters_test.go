@@ -14,6 +14,9 @@ func TestDeadLetterTargetMustBeUsable(t *testing.T) {
 		{Name: "plain", Durable: true},
 		{Name: "memory"},
 		{Name: "table", Durable: true, Overrides: map[string]string{"cleanup.policy": "compact"}},
+		{Name: "typed", Durable: true, Overrides: map[string]string{
+			kafkaconfig.KeySchemaValidation: "true", ConfigAcceptsDeadLetters: "true",
+		}},
 	}
 	for i, topic := range topics {
 		topic.ID[0], topic.Tenant, topic.Namespace = byte(i+1), "t", "n"
@@ -23,7 +26,7 @@ func TestDeadLetterTargetMustBeUsable(t *testing.T) {
 	}
 	for name, want := range map[string]string{
 		"n.source": "own stream", "n.plain": "not enabled", "n.memory": "not a durable", "n.table": "compacted",
-		"plain": "does not exist",
+		"plain": "does not exist", "n.typed": "validates schema IDs",
 	} {
 		values := map[string]string{ShareDeadLetterTopic: name, deadLetterSources: "*"}
 		b.PutGroupConfig(&GroupConfig{Tenant: "t", Group: "g", Values: values})

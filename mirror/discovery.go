@@ -39,8 +39,10 @@ type sourceTopic struct {
 // discovery is the result of reading the source's topics.
 type discovery struct {
 	version metadata.MetadataVersion // of this cluster
-	topics  []*sourceTopic
-	skipped []mirrortypes.MirrorSkipped
+	// copiesSchemas is set if the mirror has a schema registry.
+	copiesSchemas bool
+	topics        []*sourceTopic
+	skipped       []mirrortypes.MirrorSkipped
 	// uncopied lists the selected topics that have partitions without a copy. A group's output may be in them.
 	uncopied []mirrortypes.MirrorSkipped
 	// postponed holds those of them whose copy may begin with the next attempt.
@@ -165,6 +167,7 @@ func selectTopics(
 	}
 	d := &discovery{
 		postponed: map[string]bool{}, names: map[string]bool{}, found: map[string]bool{}, version: image.MetadataVersion(),
+		copiesSchemas: m.Registry.URL != "",
 	}
 	for _, name := range names {
 		remote := all[name]
@@ -269,6 +272,9 @@ func (d *discovery) selectConfigs(topic string, list []kmsg.DescribeConfigsRespo
 			reason = "tiered storage is configured on each cluster"
 		case !metadata.IsMirroredConfig(c.Name):
 			reason = "replication is configured on each cluster"
+		case def.ConfiguresSchemas() && !d.copiesSchemas:
+			// After the cutover, the topic would reject the IDs that its producers have from the source's registry.
+			reason = "the mirror does not copy the source's schema registry"
 		case metadata.MetadataVersion(def.Since) > d.version:
 			reason = "this cluster needs " + metadata.MetadataVersion(def.Since).FinalizeCommand()
 		default:

@@ -2,12 +2,14 @@ package mirror
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 func metadataOf(names ...string) *kmsg.MetadataResponse {
@@ -45,6 +47,36 @@ func TestNameWithTwoUnderscoresNeedsAPatternThatBeginsWithThem(t *testing.T) {
 		}
 		if got := outcomes(d); !slices.Equal(got, test.want) {
 			t.Errorf("%q: got %q, want %q", test.patterns, got, test.want)
+		}
+	}
+}
+
+func TestSchemaValidationIsCopiedOnlyWithTheRegistry(t *testing.T) {
+	configs := []kmsg.DescribeConfigsResponseResourceConfig{
+		{Name: kafkaconfig.ValueSchemaValidation, Value: new("true"), Source: kmsg.ConfigSourceDynamicTopicConfig},
+		{Name: kafkaconfig.ValueSubjectStrategy, Value: new("RecordNameStrategy"), Source: kmsg.ConfigSourceDynamicTopicConfig},
+		{Name: "cleanup.policy", Value: new("compact"), Source: kmsg.ConfigSourceDynamicTopicConfig},
+	}
+	for _, c := range []struct {
+		registry string
+		version  metadata.MetadataVersion
+		skipped  string // a part of the reason
+	}{
+		{"http://source", metadata.MetadataV3, ""},
+		{"", metadata.MetadataV3, "schema registry"},
+		{"http://source", metadata.MetadataV2, metadata.MetadataV3.FinalizeCommand()},
+	} {
+		b := metadata.NewBuilder(metadata.NewImage(nil))
+		b.SetMetadataVersion(c.version)
+		m := &metadata.Mirror{Registry: metadata.MirrorRegistry{URL: c.registry}}
+		d, err := selectTopics(t.Context(), metadataOf("orders"), b.Build(1), m)
+		if err != nil {
+			t.Fatal(err)
+		}
+		copied := d.selectConfigs("orders", configs)
+		if c.skipped == "" && len(copied) != 3 ||
+			c.skipped != "" && (len(copied) != 1 || len(d.skipped) != 2 || !strings.Contains(d.skipped[0].Reason, c.skipped)) {
+			t.Errorf("%+v: copied %v, and skipped %v", c, copied, d.skipped)
 		}
 	}
 }

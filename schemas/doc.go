@@ -8,6 +8,8 @@
 // the request on an immutable snapshot of the tenant's registry, so parsing holds no lock. It then commits the
 // resulting records if the registry is unchanged, and otherwise runs the request again.
 //
+// A Validator lets a broker check the schema IDs of records, and caches the results.
+//
 // # Invariants
 //
 //   - Requests are linearizable, and the records of one request are committed together.

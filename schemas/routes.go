@@ -262,7 +262,7 @@ func page[T any](c *call, list []T) []T {
 }
 
 // mapped returns the result of f for each version.
-func mapped[T any](list []version, f func(version) T) []T {
+func mapped[E, T any](list []E, f func(E) T) []T {
 	out := make([]T, len(list))
 	for i, v := range list {
 		out[i] = f(v)

@@ -115,7 +115,7 @@ type response struct {
 // ServeRelayed executes the requests of all nodes while this one leads the shard, until stop is called. It requires
 // Options.Host.
 func (s *Service) ServeRelayed() (stop func()) {
-	return executeMethod.Handle(s.opts.RPC, func(ctx context.Context, _ ids.NodeID, req request) (response, error) {
+	execute := func(ctx context.Context, _ ids.NodeID, req request) (response, error) {
 		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
 		if s.opts.Image().Version() < req.ImageVersion {
@@ -129,7 +129,12 @@ func (s *Service) ServeRelayed() (stop func()) {
 			return e.response(), nil
 		}
 		return resp, err
-	})
+	}
+	stopChecks, stopRequests := checkMethod.Handle(s.opts.RPC, s.serveCheck), executeMethod.Handle(s.opts.RPC, execute)
+	return func() {
+		stopChecks()
+		stopRequests()
+	}
 }
 
 // relay executes req on the shard's leader, and waits for one if necessary.

@@ -59,6 +59,8 @@ func (n *Node) serveAPI(consoleBrokers, apiBrokers *brokers.Client, now func() t
 		Usage:                    n.brokers().TenantUsage,
 		MoveLimits:               n.config.Cluster.MoveLimits, Lost: n.liveness.mover.Lost,
 
+		SchemaRejections: n.schemaRejections, SchemaRegistryOff: l.schemas == nil,
+
 		Mirrors: n.services.mirrors, Queues: n.queueLister(), Console: web, QueueDefaults: n.config.Queues.Defaults(),
 		Release: release.Cluster{Client: leader.Client{RPC: n.rpc, Image: n.controller.Image}}.Release,
 		Shards:  action.Cluster{Client: leader.Client{RPC: n.rpc, Image: n.controller.Image}}, Kafka: apiBrokers.Connect,

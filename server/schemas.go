@@ -4,9 +4,11 @@ import (
 	"context"
 	"time"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/schemas"
 	"github.com/felixlog/felix/schemas/serde"
 )
@@ -16,6 +18,20 @@ func (ls *listeners) bindSchemas(ctx context.Context) (err error) {
 	ls.schemas, ls.addrs.SchemaRegistry, err = ls.bindOptional(ctx, "the schema registry", "schema_registry.listen",
 		"schema-registry-listen", ls.config.SchemaRegistryListen)
 	return err
+}
+
+// startSchemaValidator starts the broker's cache of registered schema IDs.
+func (n *Node) startSchemaValidator(ctx context.Context) *schemas.Validator {
+	v := schemas.NewValidator(schemas.ValidatorOptions{
+		RPC: n.rpc, Image: n.controller.Image, Sync: n.controller.Sync, Logger: n.rootLogger.Named("schemas"),
+		Registerer: n.registry,
+	})
+	n.tasks.run(ctx, v.Run)
+	return v
+}
+
+func (n *Node) schemaRejections(ctx context.Context, topic ids.TopicID) apitypes.SchemaRejections {
+	return apitypes.SchemaRejections(n.brokers().SchemaRejections(ctx, topic))
 }
 
 // openSchemas starts the schema registry. A node needs it even without the listener: it may lead the registry's shard,

@@ -34,7 +34,7 @@ func changeTopic(c *call) (response, error) {
 	case (req.Configs == nil) == (req.Settings == nil):
 		err = badRequest("exactly one of configs and settings is required")
 	case req.Configs != nil:
-		cmd, err = configsCommand(t, req.Configs)
+		cmd, err = c.configsCommand(t, req.Configs)
 	default:
 		cmd, err = updateCommand(metadata.TopicRef{ID: t.ID, Tenant: t.Tenant}, (*apitypes.StreamPatch)(req.Settings))
 	}

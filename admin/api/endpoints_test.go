@@ -159,6 +159,9 @@ var endpoints = map[string]endpoint{
 	"POST /v1/tenants/{tenant}/namespaces/{namespace}/topics": {
 		exists: "ns", missing: "n2", body: `{"stream":"s"}`, perm: permStream, ok: 409, absent: 201,
 	},
+	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/schema-rejections": {
+		exists: "ns s", missing: "ns x", perm: permStream, ok: 200, absent: 404,
+	},
 	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/tier": {
 		exists: "ns s", missing: "ns x", perm: permStream, ok: 200, absent: 404,
 	},
@@ -359,6 +362,7 @@ var tenantRoutes = []struct{ method, path, body string }{
 	{http.MethodPost, "/namespaces/ns/streams", `{"stream":"s"}`},
 	{http.MethodGet, "/namespaces/ns/streams/s", ""},
 	{http.MethodGet, "/namespaces/ns/streams/s/dead-letter-routes", ""},
+	{http.MethodGet, "/namespaces/ns/streams/s/schema-rejections", ""},
 	{http.MethodGet, "/namespaces/ns/streams/s/queue-groups", ""},
 	{http.MethodGet, "/namespaces/ns/streams/s/queue-groups/g/dead-letters", ""},
 	{http.MethodGet, "/namespaces/ns/streams/s/queue-groups/g/settings", ""},

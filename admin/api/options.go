@@ -91,6 +91,10 @@ type Options struct {
 	Release func(ctx context.Context, r apitypes.Release, dryRun bool) apitypes.Released
 	// Usage measures a tenant's quota usage, and reports whether a broker is missing from it. It is optional.
 	Usage func(ctx context.Context, tenant string) (usage metadata.TenantUsage, partial bool)
+	// SchemaRejections collects a topic's rejected writes from the brokers. It is optional.
+	SchemaRejections func(ctx context.Context, topic ids.TopicID) apitypes.SchemaRejections
+	// SchemaRegistryOff is set if clients cannot register schemas through this node.
+	SchemaRegistryOff bool
 	// Queues serves the queue listings. If it is nil, they are unavailable.
 	Queues Queues
 	// Shards serves the destructive actions. Their routes require it.

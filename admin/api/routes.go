@@ -40,7 +40,8 @@ var apiRoutes []route
 
 func init() {
 	apiRoutes = slices.Concat(newAPIRoutes(), userRoutes(), tokenRoutes(), issuerRoutes(),
-		scalingRoutes(), queueRoutes(), quotaRoutes(), backupRoutes(), mirrorRoutes(), tierRoutes(), actionRoutes())
+		scalingRoutes(), queueRoutes(), quotaRoutes(), backupRoutes(), mirrorRoutes(), tierRoutes(), actionRoutes(),
+		schemaValidationRoutes())
 }
 
 // allRoutes returns the routes of both listeners, including optional ones.

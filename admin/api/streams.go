@@ -48,6 +48,7 @@ func (c *call) deniedConfigs(t *metadata.Topic) bool {
 // addSettings sets the fields of b that Kafka clients read as topic configs.
 func addSettings(b *apitypes.Stream, t *metadata.Topic) {
 	b.Retention, b.Consistency = new(retentionOf(t.Retention())), consistencyName(t.Consistency)
+	b.SchemaValidation = schemaValidationOf(t)
 	if t.Durable {
 		b.EffectiveRetention = effectiveRetention(t.Config)
 	}

@@ -27,6 +27,7 @@ func createTopic(c *call) (response, error) {
 		c.authorizeStream(auth.KafkaCreate, namespace, req.Stream),
 		checkRange("shards", req.Shards, metadata.MaxPartitionsPerTopic),
 		checkRange("replication_factor", req.ReplicationFactor, metadata.MaxStreamReplicas),
+		c.checkRegistry(req.Configs),
 	)
 	if err != nil {
 		return response{}, err
@@ -97,7 +98,7 @@ func patchTopicConfigs(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	cmd, err := configsCommand(t, &req)
+	cmd, err := c.configsCommand(t, &req)
 	if err != nil {
 		return response{}, err
 	}
@@ -111,13 +112,13 @@ func patchTopicConfigs(c *call) (response, error) {
 	return ok(topicConfigsOf(item.Topic)), nil
 }
 
-func configsCommand(t *metadata.Topic, req *apitypes.TopicConfigsPatch) (metadata.Command, error) {
+func (c *call) configsCommand(t *metadata.Topic, req *apitypes.TopicConfigsPatch) (metadata.Command, error) {
 	if !t.Durable {
 		return nil, badRequest("%s is in memory, so it has no topic configs", t.FullName())
 	}
 	changes, err := configChanges(req, func(name string) bool { return kafkaconfig.TopicConfigByName(name) != nil })
 	change := metadata.TopicConfigChange{Topic: metadata.TopicRef{ID: t.ID, Tenant: t.Tenant}, Changes: changes}
-	return metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{change}}, err
+	return metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{change}}, cmp.Or(err, c.checkRegistry(req.Set))
 }
 
 // configChanges converts req. The controller validates the values, and the names that are set.

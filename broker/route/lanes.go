@@ -69,7 +69,7 @@ type lane struct {
 	written  uint64 // seq of the last publish that may have been written; earlier ones must not be repeated
 }
 
-// Publish passes p to the leader of shard id without blocking. Calls must not overlap.
+// Publish passes p to the leader of shard id. It blocks only as broker.Broker.Publish does. Calls must not overlap.
 func (s *Lanes) Publish(id ids.ShardID, p *Publish) {
 	if p.Done == nil {
 		p.Done = p.onResult

@@ -93,6 +93,8 @@ var access = map[string]role{
 	"Health.Disk":              broker,
 	"Broker.Usage":             broker,
 	"Broker.Watermarks":        broker,
+	"Broker.SchemaRejections":  broker,
+	"Schemas.Check":            broker,
 	"Queues.Describe":          broker,
 	"Queues.Groups":            broker,
 	"ShareGroups.Subscription": broker,

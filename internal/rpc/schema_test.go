@@ -16,6 +16,8 @@ var addedCalls = testutil.Schema{
 	"rpc Queues.CreateIfEmpty(QueueSeek) Empty":                              3,
 	"rpc Schedules.ApplyPage(SchedulePageUpdate) ScheduleCheckpoint":         3,
 	"rpc ShareGroups.Subscription(ShareSubscriptionQuery) ShareSubscription": 3,
+	"rpc Schemas.Check(SchemaCheck) SchemaCheckResults":                      3,
+	"rpc Broker.SchemaRejections(Bytes) SchemaRejectionSummary":              3,
 }
 
 // ignorableFields holds the fields of responses that were added after the last release without a metadata version.

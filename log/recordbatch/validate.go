@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/schemaid"
 )
 
 // DefaultMaxDecodedBytes is the limit on the decompressed records of one batch if none is given.
@@ -46,6 +47,8 @@ type ValidateOptions struct {
 	TimestampAfterMax int64
 	// DelayLimit limits the delivery time of each record.
 	DelayLimit DelayLimit
+	// SchemaIDs, if not nil, receives the records. Validate does not reject a record because of its schema ID.
+	SchemaIDs *schemaid.Collector
 }
 
 // Result describes a valid batch and the corrections it needs before it is appended.
@@ -75,7 +78,7 @@ func Validate(b []byte, o ValidateOptions) (Result, error) {
 		return Result{}, err
 	}
 	w := recordValidator{h: &h, requireKeys: o.RequireKeys, low: math.MinInt64, high: math.MaxInt64, max: NoTimestamp}
-	w.delayLimit, w.logAppendTime = o.DelayLimit, o.LogAppendTime
+	w.delayLimit, w.logAppendTime, w.schemaIDs = o.DelayLimit, o.LogAppendTime, o.SchemaIDs
 	if o.BoundTimestamps && !o.LogAppendTime {
 		w.setBounds(&o)
 	}
@@ -180,6 +183,8 @@ type recordValidator struct {
 	delayLimit    DelayLimit
 	logAppendTime bool
 	hasHeaders    bool
+
+	schemaIDs *schemaid.Collector // may be nil
 }
 
 // setBounds computes the allowed timestamp range. A limit that is math.MaxInt64 or overflows leaves that side open.
@@ -249,6 +254,9 @@ func (w *recordValidator) checkRecords(records []byte) error {
 		largest = max(largest, ms)
 		if s.headerCount > 0 {
 			invalid = w.checkHeaders(invalid, i, HeaderIterator{records[s.headers:s.end], int(s.headerCount)}, ms)
+		}
+		if w.schemaIDs != nil {
+			s.collectSchemaIDs(w.schemaIDs, i, records)
 		}
 		if claimed {
 			ms = w.h.MaxTimestamp

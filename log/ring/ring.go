@@ -144,6 +144,9 @@ func (r *Ring) Append(in log.AppendInput) (log.AppendResult, error) {
 			return original, err
 		}
 	}
+	if in.RejectNew != nil {
+		return log.AppendResult{}, in.RejectNew
+	}
 	if in.Conditional && in.Expected != r.end {
 		return log.AppendResult{}, &errcode.OffsetMismatchError{Tail: int64(r.end)}
 	}

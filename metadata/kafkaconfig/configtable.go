@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/felixlog/felix/internal/schemaid"
 )
 
 const (
@@ -15,8 +17,8 @@ const (
 	minuteMs     = 60 * 1000
 )
 
-// topicConfigs defines every topic config that Apache Kafka 4.4 reports and the felix.* extensions, sorted by name.
-// The defaults match Kafka's, except that segments are 256 MiB.
+// topicConfigs defines every topic config that Apache Kafka 4.4 reports, Confluent's configs for schemas and the
+// felix.* extensions, sorted by name. The defaults match Kafka's, except that segments are 256 MiB.
 var topicConfigs = []ConfigDef{
 	cleanupPolicyDef(),
 	gzipLevelDef(),
@@ -36,6 +38,10 @@ var topicConfigs = []ConfigDef{
 	intDef("compression.zstd.level", "3", -131072, 22, func(c *TopicConfig) *int32 { return &c.CompressionZstdLevel },
 		"Zstandard level for batches that the broker compresses itself, when compression.type is zstd.",
 		Synonym{Name: "compression.zstd.level"}),
+	schemaValidationDef(KeySchemaValidation, schemaid.Key),
+	subjectStrategyDef(KeySubjectStrategy, schemaid.Key),
+	schemaValidationDef(ValueSchemaValidation, schemaid.Value),
+	subjectStrategyDef(ValueSubjectStrategy, schemaid.Value),
 	longDef("delete.retention.ms", "86400000", 0, func(c *TopicConfig) *int64 { return &c.DeleteRetentionMs },
 		"How long a compacted topic retains a tombstone after compaction, so that consumers can observe the deletion.",
 		Synonym{Name: "log.cleaner.delete.retention.ms"}),

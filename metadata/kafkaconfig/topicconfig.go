@@ -84,6 +84,8 @@ type TopicConfig struct {
 
 	IDWindowMs  int64       // felix.id.window.ms; 0 disables record IDs
 	Consistency Consistency // felix.consistency; see Consistency.Resolve for the default
+
+	Schemas [2]SchemaValidation // by schemaid.Part
 }
 
 // Codec returns the compression codec ID for stored batches (0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd). If keep is

@@ -63,7 +63,7 @@ func TestTopicConfigTable(t *testing.T) {
 		}
 		if want, ok := kafkaTopicConfigs[d.Name]; ok && (d.Type != want.typ || d.Default != want.def) {
 			t.Errorf("%s: type %d, default %q, want %d, %q as Kafka", d.Name, d.Type, d.Default, want.typ, want.def)
-		} else if !ok && !strings.HasPrefix(d.Name, "felix.") {
+		} else if !ok && !strings.HasPrefix(d.Name, "felix.") && !d.ConfiguresSchemas() {
 			t.Errorf("%s is neither a Kafka config nor prefixed with felix.", d.Name)
 		}
 	}
@@ -151,6 +151,11 @@ func TestConfigValueValidation(t *testing.T) {
 		{"felix.consistency", "quorum", "quorum"},
 		{"felix.consistency", "", ""},
 		{"felix.consistency", "most", rejected},
+		{ValueSchemaValidation, "TRUE", "true"},
+		{KeySubjectStrategy, " RecordNameStrategy", "RecordNameStrategy"},
+		{ValueSubjectStrategy, "io.confluent.kafka.serializers.subject.RecordNameStrategy", "io.confluent.kafka.serializers.subject.RecordNameStrategy"},
+		{ValueSubjectStrategy, "com.example.RecordNameStrategy", rejected},
+		{ValueSubjectStrategy, "", rejected},
 	} {
 		got, err := CanonicalOverrides(map[string]string{c.name: c.value})
 		switch {

@@ -24,6 +24,8 @@ type Stream struct {
 	Tiered      bool  `json:"tiered,omitempty" jsonschema_description:"Whether remote.storage.enable is set."`
 	RemoteBytes int64 `json:"remote_bytes,omitempty" jsonschema_description:"Size of the records in the object store, of all shards."`
 
+	SchemaValidation *SchemaValidation `json:"schema_validation,omitempty" jsonschema_description:"Omitted if records need no schema ID, and if an ACL denies DescribeConfigs."`
+
 	EffectiveRetention *EffectiveRetention `json:"effective_retention,omitempty" jsonschema_description:"The limits in effect, including defaults and topic configs. Omitted for an in-memory stream, and if an ACL denies DescribeConfigs."`
 }
 

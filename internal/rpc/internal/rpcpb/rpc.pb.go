@@ -1241,6 +1241,178 @@ func (x *RelayResponse) GetBody() []byte {
 	return nil
 }
 
+type SchemaCheck struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        *string                `protobuf:"bytes,300,opt,name=tenant" json:"tenant,omitempty"`
+	Incarnation   *uint64                `protobuf:"varint,301,opt,name=incarnation" json:"incarnation,omitempty"`
+	Queries       []*SchemaQuery         `protobuf:"bytes,302,rep,name=queries" json:"queries,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SchemaCheck) Reset() {
+	*x = SchemaCheck{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SchemaCheck) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SchemaCheck) ProtoMessage() {}
+
+func (x *SchemaCheck) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SchemaCheck.ProtoReflect.Descriptor instead.
+func (*SchemaCheck) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *SchemaCheck) GetTenant() string {
+	if x != nil && x.Tenant != nil {
+		return *x.Tenant
+	}
+	return ""
+}
+
+func (x *SchemaCheck) GetIncarnation() uint64 {
+	if x != nil && x.Incarnation != nil {
+		return *x.Incarnation
+	}
+	return 0
+}
+
+func (x *SchemaCheck) GetQueries() []*SchemaQuery {
+	if x != nil {
+		return x.Queries
+	}
+	return nil
+}
+
+type SchemaQuery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Subject       *string                `protobuf:"bytes,300,opt,name=subject" json:"subject,omitempty"`
+	IsPrefix      *bool                  `protobuf:"varint,301,opt,name=is_prefix,json=isPrefix" json:"is_prefix,omitempty"`
+	Id            *int32                 `protobuf:"varint,302,opt,name=id" json:"id,omitempty"`
+	Guid          *string                `protobuf:"bytes,303,opt,name=guid" json:"guid,omitempty"` // used if id is 0
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SchemaQuery) Reset() {
+	*x = SchemaQuery{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SchemaQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SchemaQuery) ProtoMessage() {}
+
+func (x *SchemaQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SchemaQuery.ProtoReflect.Descriptor instead.
+func (*SchemaQuery) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *SchemaQuery) GetSubject() string {
+	if x != nil && x.Subject != nil {
+		return *x.Subject
+	}
+	return ""
+}
+
+func (x *SchemaQuery) GetIsPrefix() bool {
+	if x != nil && x.IsPrefix != nil {
+		return *x.IsPrefix
+	}
+	return false
+}
+
+func (x *SchemaQuery) GetId() int32 {
+	if x != nil && x.Id != nil {
+		return *x.Id
+	}
+	return 0
+}
+
+func (x *SchemaQuery) GetGuid() string {
+	if x != nil && x.Guid != nil {
+		return *x.Guid
+	}
+	return ""
+}
+
+type SchemaCheckResults struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Registered    []bool                 `protobuf:"varint,300,rep,packed,name=registered" json:"registered,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SchemaCheckResults) Reset() {
+	*x = SchemaCheckResults{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SchemaCheckResults) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SchemaCheckResults) ProtoMessage() {}
+
+func (x *SchemaCheckResults) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SchemaCheckResults.ProtoReflect.Descriptor instead.
+func (*SchemaCheckResults) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *SchemaCheckResults) GetRegistered() []bool {
+	if x != nil {
+		return x.Registered
+	}
+	return nil
+}
+
 type SchemaRequest struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Tenant       *string                `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
@@ -1257,7 +1429,7 @@ type SchemaRequest struct {
 
 func (x *SchemaRequest) Reset() {
 	*x = SchemaRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[23]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1269,7 +1441,7 @@ func (x *SchemaRequest) String() string {
 func (*SchemaRequest) ProtoMessage() {}
 
 func (x *SchemaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[23]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1282,7 +1454,7 @@ func (x *SchemaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SchemaRequest.ProtoReflect.Descriptor instead.
 func (*SchemaRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{23}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SchemaRequest) GetTenant() string {
@@ -1346,7 +1518,7 @@ type SchemaClient struct {
 
 func (x *SchemaClient) Reset() {
 	*x = SchemaClient{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[24]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1358,7 +1530,7 @@ func (x *SchemaClient) String() string {
 func (*SchemaClient) ProtoMessage() {}
 
 func (x *SchemaClient) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[24]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1371,7 +1543,7 @@ func (x *SchemaClient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SchemaClient.ProtoReflect.Descriptor instead.
 func (*SchemaClient) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{24}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SchemaClient) GetIncarnation() uint64 {
@@ -1416,7 +1588,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[25]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1428,7 +1600,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[25]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1441,7 +1613,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{25}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DiskReport) GetUsedBytes() int64 {
@@ -1496,7 +1668,7 @@ type ReplicaSize struct {
 
 func (x *ReplicaSize) Reset() {
 	*x = ReplicaSize{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[26]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1508,7 +1680,7 @@ func (x *ReplicaSize) String() string {
 func (*ReplicaSize) ProtoMessage() {}
 
 func (x *ReplicaSize) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[26]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1521,7 +1693,7 @@ func (x *ReplicaSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaSize.ProtoReflect.Descriptor instead.
 func (*ReplicaSize) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{26}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ReplicaSize) GetShard() *ShardID {
@@ -1547,7 +1719,7 @@ type AccountQuery struct {
 
 func (x *AccountQuery) Reset() {
 	*x = AccountQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[27]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1559,7 +1731,7 @@ func (x *AccountQuery) String() string {
 func (*AccountQuery) ProtoMessage() {}
 
 func (x *AccountQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[27]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1572,7 +1744,7 @@ func (x *AccountQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccountQuery.ProtoReflect.Descriptor instead.
 func (*AccountQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{27}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *AccountQuery) GetTenant() string {
@@ -1591,7 +1763,7 @@ type AccountList struct {
 
 func (x *AccountList) Reset() {
 	*x = AccountList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[28]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1603,7 +1775,7 @@ func (x *AccountList) String() string {
 func (*AccountList) ProtoMessage() {}
 
 func (x *AccountList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[28]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1616,7 +1788,7 @@ func (x *AccountList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccountList.ProtoReflect.Descriptor instead.
 func (*AccountList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{28}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *AccountList) GetAccounts() []*Account {
@@ -1641,7 +1813,7 @@ type Account struct {
 
 func (x *Account) Reset() {
 	*x = Account{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[29]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1653,7 +1825,7 @@ func (x *Account) String() string {
 func (*Account) ProtoMessage() {}
 
 func (x *Account) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[29]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1666,7 +1838,7 @@ func (x *Account) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Account.ProtoReflect.Descriptor instead.
 func (*Account) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{29}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Account) GetNodeId() string {
@@ -1747,7 +1919,7 @@ type NodeReport struct {
 
 func (x *NodeReport) Reset() {
 	*x = NodeReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[30]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1759,7 +1931,7 @@ func (x *NodeReport) String() string {
 func (*NodeReport) ProtoMessage() {}
 
 func (x *NodeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[30]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1772,7 +1944,7 @@ func (x *NodeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeReport.ProtoReflect.Descriptor instead.
 func (*NodeReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{30}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *NodeReport) GetNode() string {
@@ -1934,7 +2106,7 @@ type LogExtent struct {
 
 func (x *LogExtent) Reset() {
 	*x = LogExtent{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[31]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1946,7 +2118,7 @@ func (x *LogExtent) String() string {
 func (*LogExtent) ProtoMessage() {}
 
 func (x *LogExtent) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[31]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1959,7 +2131,7 @@ func (x *LogExtent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogExtent.ProtoReflect.Descriptor instead.
 func (*LogExtent) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{31}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *LogExtent) GetShard() *ShardID {
@@ -2003,7 +2175,7 @@ type TierReport struct {
 
 func (x *TierReport) Reset() {
 	*x = TierReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2015,7 +2187,7 @@ func (x *TierReport) String() string {
 func (*TierReport) ProtoMessage() {}
 
 func (x *TierReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2028,7 +2200,7 @@ func (x *TierReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierReport.ProtoReflect.Descriptor instead.
 func (*TierReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{32}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TierReport) GetKind() string {
@@ -2078,7 +2250,7 @@ type TierCheckRequest struct {
 
 func (x *TierCheckRequest) Reset() {
 	*x = TierCheckRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2090,7 +2262,7 @@ func (x *TierCheckRequest) String() string {
 func (*TierCheckRequest) ProtoMessage() {}
 
 func (x *TierCheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2103,7 +2275,7 @@ func (x *TierCheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierCheckRequest.ProtoReflect.Descriptor instead.
 func (*TierCheckRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{33}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TierCheckRequest) GetShard() *ShardID {
@@ -2144,7 +2316,7 @@ type OffsetRange struct {
 
 func (x *OffsetRange) Reset() {
 	*x = OffsetRange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2156,7 +2328,7 @@ func (x *OffsetRange) String() string {
 func (*OffsetRange) ProtoMessage() {}
 
 func (x *OffsetRange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2169,7 +2341,7 @@ func (x *OffsetRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetRange.ProtoReflect.Descriptor instead.
 func (*OffsetRange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{34}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *OffsetRange) GetStart() int64 {
@@ -2195,7 +2367,7 @@ type TierTakeoverRequest struct {
 
 func (x *TierTakeoverRequest) Reset() {
 	*x = TierTakeoverRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2207,7 +2379,7 @@ func (x *TierTakeoverRequest) String() string {
 func (*TierTakeoverRequest) ProtoMessage() {}
 
 func (x *TierTakeoverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2220,7 +2392,7 @@ func (x *TierTakeoverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierTakeoverRequest.ProtoReflect.Descriptor instead.
 func (*TierTakeoverRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{35}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *TierTakeoverRequest) GetClaim() string {
@@ -2243,7 +2415,7 @@ type TierTakeover struct {
 
 func (x *TierTakeover) Reset() {
 	*x = TierTakeover{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2255,7 +2427,7 @@ func (x *TierTakeover) String() string {
 func (*TierTakeover) ProtoMessage() {}
 
 func (x *TierTakeover) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2268,7 +2440,7 @@ func (x *TierTakeover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierTakeover.ProtoReflect.Descriptor instead.
 func (*TierTakeover) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{36}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *TierTakeover) GetState() string {
@@ -2320,7 +2492,7 @@ type TierCheck struct {
 
 func (x *TierCheck) Reset() {
 	*x = TierCheck{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2332,7 +2504,7 @@ func (x *TierCheck) String() string {
 func (*TierCheck) ProtoMessage() {}
 
 func (x *TierCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2345,7 +2517,7 @@ func (x *TierCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierCheck.ProtoReflect.Descriptor instead.
 func (*TierCheck) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{37}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *TierCheck) GetDone() bool {
@@ -2405,7 +2577,7 @@ type ReplicaReport struct {
 
 func (x *ReplicaReport) Reset() {
 	*x = ReplicaReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2417,7 +2589,7 @@ func (x *ReplicaReport) String() string {
 func (*ReplicaReport) ProtoMessage() {}
 
 func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2430,7 +2602,7 @@ func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaReport.ProtoReflect.Descriptor instead.
 func (*ReplicaReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReplicaReport) GetShard() *ShardID {
@@ -2482,6 +2654,66 @@ func (x *ReplicaReport) GetLastCopy() string {
 	return ""
 }
 
+type SchemaRejectionSummary struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Count         *int64                 `protobuf:"varint,300,opt,name=count" json:"count,omitempty"`
+	LastUnixMs    *int64                 `protobuf:"varint,301,opt,name=last_unix_ms,json=lastUnixMs" json:"last_unix_ms,omitempty"`
+	LastReason    *string                `protobuf:"bytes,302,opt,name=last_reason,json=lastReason" json:"last_reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SchemaRejectionSummary) Reset() {
+	*x = SchemaRejectionSummary{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SchemaRejectionSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SchemaRejectionSummary) ProtoMessage() {}
+
+func (x *SchemaRejectionSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SchemaRejectionSummary.ProtoReflect.Descriptor instead.
+func (*SchemaRejectionSummary) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *SchemaRejectionSummary) GetCount() int64 {
+	if x != nil && x.Count != nil {
+		return *x.Count
+	}
+	return 0
+}
+
+func (x *SchemaRejectionSummary) GetLastUnixMs() int64 {
+	if x != nil && x.LastUnixMs != nil {
+		return *x.LastUnixMs
+	}
+	return 0
+}
+
+func (x *SchemaRejectionSummary) GetLastReason() string {
+	if x != nil && x.LastReason != nil {
+		return *x.LastReason
+	}
+	return ""
+}
+
 type UsageTotal struct {
 	state         protoimpl.MessageState  `protogen:"open.v1"`
 	Usage         map[string]*TenantUsage `protobuf:"bytes,1,rep,name=usage" json:"usage,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -2493,7 +2725,7 @@ type UsageTotal struct {
 
 func (x *UsageTotal) Reset() {
 	*x = UsageTotal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2505,7 +2737,7 @@ func (x *UsageTotal) String() string {
 func (*UsageTotal) ProtoMessage() {}
 
 func (x *UsageTotal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2518,7 +2750,7 @@ func (x *UsageTotal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageTotal.ProtoReflect.Descriptor instead.
 func (*UsageTotal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{39}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *UsageTotal) GetUsage() map[string]*TenantUsage {
@@ -2551,7 +2783,7 @@ type UsageReport struct {
 
 func (x *UsageReport) Reset() {
 	*x = UsageReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2563,7 +2795,7 @@ func (x *UsageReport) String() string {
 func (*UsageReport) ProtoMessage() {}
 
 func (x *UsageReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2576,7 +2808,7 @@ func (x *UsageReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageReport.ProtoReflect.Descriptor instead.
 func (*UsageReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *UsageReport) GetTenants() map[string]*TenantUsage {
@@ -2595,7 +2827,7 @@ type TenantUsage struct {
 
 func (x *TenantUsage) Reset() {
 	*x = TenantUsage{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2607,7 +2839,7 @@ func (x *TenantUsage) String() string {
 func (*TenantUsage) ProtoMessage() {}
 
 func (x *TenantUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2620,7 +2852,7 @@ func (x *TenantUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantUsage.ProtoReflect.Descriptor instead.
 func (*TenantUsage) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{41}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *TenantUsage) GetNamespaces() map[string]*Usage {
@@ -2641,7 +2873,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2653,7 +2885,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2666,7 +2898,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Usage) GetSubscriptions() int64 {
@@ -2699,7 +2931,7 @@ type WatermarkList struct {
 
 func (x *WatermarkList) Reset() {
 	*x = WatermarkList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2711,7 +2943,7 @@ func (x *WatermarkList) String() string {
 func (*WatermarkList) ProtoMessage() {}
 
 func (x *WatermarkList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2724,7 +2956,7 @@ func (x *WatermarkList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatermarkList.ProtoReflect.Descriptor instead.
 func (*WatermarkList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *WatermarkList) GetWatermarks() []*Watermark {
@@ -2745,7 +2977,7 @@ type Watermark struct {
 
 func (x *Watermark) Reset() {
 	*x = Watermark{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2757,7 +2989,7 @@ func (x *Watermark) String() string {
 func (*Watermark) ProtoMessage() {}
 
 func (x *Watermark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2770,7 +3002,7 @@ func (x *Watermark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watermark.ProtoReflect.Descriptor instead.
 func (*Watermark) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{44}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Watermark) GetTopic() []byte {
@@ -2808,7 +3040,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2820,7 +3052,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2833,7 +3065,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Route) GetTopic() []byte {
@@ -2888,7 +3120,7 @@ type PublishRequest struct {
 
 func (x *PublishRequest) Reset() {
 	*x = PublishRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2900,7 +3132,7 @@ func (x *PublishRequest) String() string {
 func (*PublishRequest) ProtoMessage() {}
 
 func (x *PublishRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2913,7 +3145,7 @@ func (x *PublishRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishRequest.ProtoReflect.Descriptor instead.
 func (*PublishRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{46}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *PublishRequest) GetRoute() *Route {
@@ -2939,7 +3171,7 @@ type PublishResults struct {
 
 func (x *PublishResults) Reset() {
 	*x = PublishResults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2951,7 +3183,7 @@ func (x *PublishResults) String() string {
 func (*PublishResults) ProtoMessage() {}
 
 func (x *PublishResults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2964,7 +3196,7 @@ func (x *PublishResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishResults.ProtoReflect.Descriptor instead.
 func (*PublishResults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{47}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PublishResults) GetResults() []*PublishResults_Result {
@@ -2984,7 +3216,7 @@ type CacheRequest struct {
 
 func (x *CacheRequest) Reset() {
 	*x = CacheRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2996,7 +3228,7 @@ func (x *CacheRequest) String() string {
 func (*CacheRequest) ProtoMessage() {}
 
 func (x *CacheRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3009,7 +3241,7 @@ func (x *CacheRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheRequest.ProtoReflect.Descriptor instead.
 func (*CacheRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *CacheRequest) GetRoute() *Route {
@@ -3035,7 +3267,7 @@ type CacheOutcomes struct {
 
 func (x *CacheOutcomes) Reset() {
 	*x = CacheOutcomes{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3047,7 +3279,7 @@ func (x *CacheOutcomes) String() string {
 func (*CacheOutcomes) ProtoMessage() {}
 
 func (x *CacheOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3060,7 +3292,7 @@ func (x *CacheOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheOutcomes.ProtoReflect.Descriptor instead.
 func (*CacheOutcomes) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{49}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *CacheOutcomes) GetOutcomes() []*CacheOutcomes_Outcome {
@@ -3084,7 +3316,7 @@ type HTTPRequest struct {
 
 func (x *HTTPRequest) Reset() {
 	*x = HTTPRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3096,7 +3328,7 @@ func (x *HTTPRequest) String() string {
 func (*HTTPRequest) ProtoMessage() {}
 
 func (x *HTTPRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3109,7 +3341,7 @@ func (x *HTTPRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPRequest.ProtoReflect.Descriptor instead.
 func (*HTTPRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *HTTPRequest) GetTenant() string {
@@ -3168,7 +3400,7 @@ type HTTPResult struct {
 
 func (x *HTTPResult) Reset() {
 	*x = HTTPResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3180,7 +3412,7 @@ func (x *HTTPResult) String() string {
 func (*HTTPResult) ProtoMessage() {}
 
 func (x *HTTPResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3193,7 +3425,7 @@ func (x *HTTPResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPResult.ProtoReflect.Descriptor instead.
 func (*HTTPResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *HTTPResult) GetNeedBytes() int64 {
@@ -3300,7 +3532,7 @@ type ActionQuery struct {
 
 func (x *ActionQuery) Reset() {
 	*x = ActionQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3312,7 +3544,7 @@ func (x *ActionQuery) String() string {
 func (*ActionQuery) ProtoMessage() {}
 
 func (x *ActionQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3325,7 +3557,7 @@ func (x *ActionQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActionQuery.ProtoReflect.Descriptor instead.
 func (*ActionQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ActionQuery) GetShard() *ShardID {
@@ -3377,7 +3609,7 @@ type ActionState struct {
 
 func (x *ActionState) Reset() {
 	*x = ActionState{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3389,7 +3621,7 @@ func (x *ActionState) String() string {
 func (*ActionState) ProtoMessage() {}
 
 func (x *ActionState) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3402,7 +3634,7 @@ func (x *ActionState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActionState.ProtoReflect.Descriptor instead.
 func (*ActionState) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ActionState) GetStart() int64 {
@@ -3461,7 +3693,7 @@ type ActionChange struct {
 
 func (x *ActionChange) Reset() {
 	*x = ActionChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3473,7 +3705,7 @@ func (x *ActionChange) String() string {
 func (*ActionChange) ProtoMessage() {}
 
 func (x *ActionChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3486,7 +3718,7 @@ func (x *ActionChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActionChange.ProtoReflect.Descriptor instead.
 func (*ActionChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ActionChange) GetKind() uint32 {
@@ -3544,7 +3776,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3556,7 +3788,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3569,7 +3801,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ReleaseRequest) GetShard() *ShardID {
@@ -3616,7 +3848,7 @@ type ReleasedItems struct {
 
 func (x *ReleasedItems) Reset() {
 	*x = ReleasedItems{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3628,7 +3860,7 @@ func (x *ReleasedItems) String() string {
 func (*ReleasedItems) ProtoMessage() {}
 
 func (x *ReleasedItems) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3641,7 +3873,7 @@ func (x *ReleasedItems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleasedItems.ProtoReflect.Descriptor instead.
 func (*ReleasedItems) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ReleasedItems) GetItems() []*ReleasedItems_Item {
@@ -3663,7 +3895,7 @@ type Enlistment struct {
 
 func (x *Enlistment) Reset() {
 	*x = Enlistment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3675,7 +3907,7 @@ func (x *Enlistment) String() string {
 func (*Enlistment) ProtoMessage() {}
 
 func (x *Enlistment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3688,7 +3920,7 @@ func (x *Enlistment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment.ProtoReflect.Descriptor instead.
 func (*Enlistment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Enlistment) GetKey() *Enlistment_Key {
@@ -3729,7 +3961,7 @@ type Enlisted struct {
 
 func (x *Enlisted) Reset() {
 	*x = Enlisted{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3741,7 +3973,7 @@ func (x *Enlisted) String() string {
 func (*Enlisted) ProtoMessage() {}
 
 func (x *Enlisted) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3754,7 +3986,7 @@ func (x *Enlisted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlisted.ProtoReflect.Descriptor instead.
 func (*Enlisted) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Enlisted) GetMissing() []*ShardID {
@@ -3781,7 +4013,7 @@ type MarkerRequest struct {
 
 func (x *MarkerRequest) Reset() {
 	*x = MarkerRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3793,7 +4025,7 @@ func (x *MarkerRequest) String() string {
 func (*MarkerRequest) ProtoMessage() {}
 
 func (x *MarkerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3806,7 +4038,7 @@ func (x *MarkerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest.ProtoReflect.Descriptor instead.
 func (*MarkerRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *MarkerRequest) GetMarker() *MarkerRequest_Marker {
@@ -3832,7 +4064,7 @@ type MarkerResults struct {
 
 func (x *MarkerResults) Reset() {
 	*x = MarkerResults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3844,7 +4076,7 @@ func (x *MarkerResults) String() string {
 func (*MarkerResults) ProtoMessage() {}
 
 func (x *MarkerResults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3857,7 +4089,7 @@ func (x *MarkerResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerResults.ProtoReflect.Descriptor instead.
 func (*MarkerResults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *MarkerResults) GetErrors() []*Error {
@@ -3878,7 +4110,7 @@ type ResolveRequest struct {
 
 func (x *ResolveRequest) Reset() {
 	*x = ResolveRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3890,7 +4122,7 @@ func (x *ResolveRequest) String() string {
 func (*ResolveRequest) ProtoMessage() {}
 
 func (x *ResolveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3903,7 +4135,7 @@ func (x *ResolveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveRequest.ProtoReflect.Descriptor instead.
 func (*ResolveRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ResolveRequest) GetShard() int32 {
@@ -3939,7 +4171,7 @@ type QueueCheckpoint struct {
 
 func (x *QueueCheckpoint) Reset() {
 	*x = QueueCheckpoint{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3951,7 +4183,7 @@ func (x *QueueCheckpoint) String() string {
 func (*QueueCheckpoint) ProtoMessage() {}
 
 func (x *QueueCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3964,7 +4196,7 @@ func (x *QueueCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueCheckpoint.ProtoReflect.Descriptor instead.
 func (*QueueCheckpoint) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *QueueCheckpoint) GetJournal() uint64 {
@@ -4007,7 +4239,7 @@ type QueuePageQuery struct {
 
 func (x *QueuePageQuery) Reset() {
 	*x = QueuePageQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4019,7 +4251,7 @@ func (x *QueuePageQuery) String() string {
 func (*QueuePageQuery) ProtoMessage() {}
 
 func (x *QueuePageQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4032,7 +4264,7 @@ func (x *QueuePageQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePageQuery.ProtoReflect.Descriptor instead.
 func (*QueuePageQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *QueuePageQuery) GetShard() *ShardID {
@@ -4072,7 +4304,7 @@ type QueuePage struct {
 
 func (x *QueuePage) Reset() {
 	*x = QueuePage{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4084,7 +4316,7 @@ func (x *QueuePage) String() string {
 func (*QueuePage) ProtoMessage() {}
 
 func (x *QueuePage) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4097,7 +4329,7 @@ func (x *QueuePage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePage.ProtoReflect.Descriptor instead.
 func (*QueuePage) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *QueuePage) GetPage() []byte {
@@ -4120,7 +4352,7 @@ type QueuePageUpdate struct {
 
 func (x *QueuePageUpdate) Reset() {
 	*x = QueuePageUpdate{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4132,7 +4364,7 @@ func (x *QueuePageUpdate) String() string {
 func (*QueuePageUpdate) ProtoMessage() {}
 
 func (x *QueuePageUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4145,7 +4377,7 @@ func (x *QueuePageUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePageUpdate.ProtoReflect.Descriptor instead.
 func (*QueuePageUpdate) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *QueuePageUpdate) GetShard() *ShardID {
@@ -4193,7 +4425,7 @@ type QueuePageResult struct {
 
 func (x *QueuePageResult) Reset() {
 	*x = QueuePageResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4205,7 +4437,7 @@ func (x *QueuePageResult) String() string {
 func (*QueuePageResult) ProtoMessage() {}
 
 func (x *QueuePageResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4218,7 +4450,7 @@ func (x *QueuePageResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePageResult.ProtoReflect.Descriptor instead.
 func (*QueuePageResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *QueuePageResult) GetLocal() bool {
@@ -4245,7 +4477,7 @@ type ScheduleCheckpoint struct {
 
 func (x *ScheduleCheckpoint) Reset() {
 	*x = ScheduleCheckpoint{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4257,7 +4489,7 @@ func (x *ScheduleCheckpoint) String() string {
 func (*ScheduleCheckpoint) ProtoMessage() {}
 
 func (x *ScheduleCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4270,7 +4502,7 @@ func (x *ScheduleCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleCheckpoint.ProtoReflect.Descriptor instead.
 func (*ScheduleCheckpoint) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ScheduleCheckpoint) GetJournal() int64 {
@@ -4297,7 +4529,7 @@ type SchedulePageUpdate struct {
 
 func (x *SchedulePageUpdate) Reset() {
 	*x = SchedulePageUpdate{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4309,7 +4541,7 @@ func (x *SchedulePageUpdate) String() string {
 func (*SchedulePageUpdate) ProtoMessage() {}
 
 func (x *SchedulePageUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4322,7 +4554,7 @@ func (x *SchedulePageUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SchedulePageUpdate.ProtoReflect.Descriptor instead.
 func (*SchedulePageUpdate) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *SchedulePageUpdate) GetTopic() []byte {
@@ -4351,7 +4583,7 @@ type ScheduleDefinition struct {
 
 func (x *ScheduleDefinition) Reset() {
 	*x = ScheduleDefinition{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4363,7 +4595,7 @@ func (x *ScheduleDefinition) String() string {
 func (*ScheduleDefinition) ProtoMessage() {}
 
 func (x *ScheduleDefinition) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4376,7 +4608,7 @@ func (x *ScheduleDefinition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleDefinition.ProtoReflect.Descriptor instead.
 func (*ScheduleDefinition) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ScheduleDefinition) GetName() string {
@@ -4420,7 +4652,7 @@ type ShareSubscriptionQuery struct {
 
 func (x *ShareSubscriptionQuery) Reset() {
 	*x = ShareSubscriptionQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4432,7 +4664,7 @@ func (x *ShareSubscriptionQuery) String() string {
 func (*ShareSubscriptionQuery) ProtoMessage() {}
 
 func (x *ShareSubscriptionQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4445,7 +4677,7 @@ func (x *ShareSubscriptionQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareSubscriptionQuery.ProtoReflect.Descriptor instead.
 func (*ShareSubscriptionQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ShareSubscriptionQuery) GetTenant() string {
@@ -4493,7 +4725,7 @@ type ShareSubscription struct {
 
 func (x *ShareSubscription) Reset() {
 	*x = ShareSubscription{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4505,7 +4737,7 @@ func (x *ShareSubscription) String() string {
 func (*ShareSubscription) ProtoMessage() {}
 
 func (x *ShareSubscription) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4518,7 +4750,7 @@ func (x *ShareSubscription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareSubscription.ProtoReflect.Descriptor instead.
 func (*ShareSubscription) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ShareSubscription) GetPartitions() int64 {
@@ -4547,7 +4779,7 @@ type WorkerLockRequest struct {
 
 func (x *WorkerLockRequest) Reset() {
 	*x = WorkerLockRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4559,7 +4791,7 @@ func (x *WorkerLockRequest) String() string {
 func (*WorkerLockRequest) ProtoMessage() {}
 
 func (x *WorkerLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4572,7 +4804,7 @@ func (x *WorkerLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerLockRequest.ProtoReflect.Descriptor instead.
 func (*WorkerLockRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *WorkerLockRequest) GetGroup() string {
@@ -4612,7 +4844,7 @@ type WorkerLockResponse struct {
 
 func (x *WorkerLockResponse) Reset() {
 	*x = WorkerLockResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4624,7 +4856,7 @@ func (x *WorkerLockResponse) String() string {
 func (*WorkerLockResponse) ProtoMessage() {}
 
 func (x *WorkerLockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4637,7 +4869,7 @@ func (x *WorkerLockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerLockResponse.ProtoReflect.Descriptor instead.
 func (*WorkerLockResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *WorkerLockResponse) GetRefused() bool {
@@ -4657,7 +4889,7 @@ type QueueRef struct {
 
 func (x *QueueRef) Reset() {
 	*x = QueueRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4669,7 +4901,7 @@ func (x *QueueRef) String() string {
 func (*QueueRef) ProtoMessage() {}
 
 func (x *QueueRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4682,7 +4914,7 @@ func (x *QueueRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueRef.ProtoReflect.Descriptor instead.
 func (*QueueRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *QueueRef) GetShard() *ShardID {
@@ -4712,7 +4944,7 @@ type QueueSeek struct {
 
 func (x *QueueSeek) Reset() {
 	*x = QueueSeek{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4724,7 +4956,7 @@ func (x *QueueSeek) String() string {
 func (*QueueSeek) ProtoMessage() {}
 
 func (x *QueueSeek) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4737,7 +4969,7 @@ func (x *QueueSeek) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSeek.ProtoReflect.Descriptor instead.
 func (*QueueSeek) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *QueueSeek) GetShard() *ShardID {
@@ -4784,7 +5016,7 @@ type QueueGroups struct {
 
 func (x *QueueGroups) Reset() {
 	*x = QueueGroups{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4796,7 +5028,7 @@ func (x *QueueGroups) String() string {
 func (*QueueGroups) ProtoMessage() {}
 
 func (x *QueueGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4809,7 +5041,7 @@ func (x *QueueGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueGroups.ProtoReflect.Descriptor instead.
 func (*QueueGroups) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *QueueGroups) GetGroups() map[string]*QueueInfo {
@@ -4846,7 +5078,7 @@ type QueueInfo struct {
 
 func (x *QueueInfo) Reset() {
 	*x = QueueInfo{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4858,7 +5090,7 @@ func (x *QueueInfo) String() string {
 func (*QueueInfo) ProtoMessage() {}
 
 func (x *QueueInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4871,7 +5103,7 @@ func (x *QueueInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueInfo.ProtoReflect.Descriptor instead.
 func (*QueueInfo) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *QueueInfo) GetPosition() int64 {
@@ -5020,7 +5252,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5032,7 +5264,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5045,7 +5277,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DeadLetter) GetOffset() int64 {
@@ -5092,7 +5324,7 @@ type DeadLetterList struct {
 
 func (x *DeadLetterList) Reset() {
 	*x = DeadLetterList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5104,7 +5336,7 @@ func (x *DeadLetterList) String() string {
 func (*DeadLetterList) ProtoMessage() {}
 
 func (x *DeadLetterList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5117,7 +5349,7 @@ func (x *DeadLetterList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterList.ProtoReflect.Descriptor instead.
 func (*DeadLetterList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *DeadLetterList) GetValues() []*DeadLetter {
@@ -5139,7 +5371,7 @@ type DeadLetterCopy struct {
 
 func (x *DeadLetterCopy) Reset() {
 	*x = DeadLetterCopy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5151,7 +5383,7 @@ func (x *DeadLetterCopy) String() string {
 func (*DeadLetterCopy) ProtoMessage() {}
 
 func (x *DeadLetterCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5164,7 +5396,7 @@ func (x *DeadLetterCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterCopy.ProtoReflect.Descriptor instead.
 func (*DeadLetterCopy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *DeadLetterCopy) GetSource() *ShardID {
@@ -5207,7 +5439,7 @@ type DeadLetterQuery struct {
 
 func (x *DeadLetterQuery) Reset() {
 	*x = DeadLetterQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5219,7 +5451,7 @@ func (x *DeadLetterQuery) String() string {
 func (*DeadLetterQuery) ProtoMessage() {}
 
 func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5232,7 +5464,7 @@ func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterQuery.ProtoReflect.Descriptor instead.
 func (*DeadLetterQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *DeadLetterQuery) GetShard() *ShardID {
@@ -5274,7 +5506,7 @@ type BackupRead struct {
 
 func (x *BackupRead) Reset() {
 	*x = BackupRead{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5286,7 +5518,7 @@ func (x *BackupRead) String() string {
 func (*BackupRead) ProtoMessage() {}
 
 func (x *BackupRead) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5299,7 +5531,7 @@ func (x *BackupRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRead.ProtoReflect.Descriptor instead.
 func (*BackupRead) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *BackupRead) GetLog() *ShardID {
@@ -5333,7 +5565,7 @@ type BackupCut struct {
 
 func (x *BackupCut) Reset() {
 	*x = BackupCut{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5345,7 +5577,7 @@ func (x *BackupCut) String() string {
 func (*BackupCut) ProtoMessage() {}
 
 func (x *BackupCut) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5358,7 +5590,7 @@ func (x *BackupCut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupCut.ProtoReflect.Descriptor instead.
 func (*BackupCut) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *BackupCut) GetLog() *ShardID {
@@ -5387,7 +5619,7 @@ type LagRequest struct {
 
 func (x *LagRequest) Reset() {
 	*x = LagRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5399,7 +5631,7 @@ func (x *LagRequest) String() string {
 func (*LagRequest) ProtoMessage() {}
 
 func (x *LagRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5412,7 +5644,7 @@ func (x *LagRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagRequest.ProtoReflect.Descriptor instead.
 func (*LagRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *LagRequest) GetGroup() string {
@@ -5452,7 +5684,7 @@ type LagResponse struct {
 
 func (x *LagResponse) Reset() {
 	*x = LagResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5464,7 +5696,7 @@ func (x *LagResponse) String() string {
 func (*LagResponse) ProtoMessage() {}
 
 func (x *LagResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5477,7 +5709,7 @@ func (x *LagResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagResponse.ProtoReflect.Descriptor instead.
 func (*LagResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *LagResponse) GetSeries() []*LagResponse_Series {
@@ -5501,7 +5733,7 @@ type NodeActivity struct {
 
 func (x *NodeActivity) Reset() {
 	*x = NodeActivity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5513,7 +5745,7 @@ func (x *NodeActivity) String() string {
 func (*NodeActivity) ProtoMessage() {}
 
 func (x *NodeActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5526,7 +5758,7 @@ func (x *NodeActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity.ProtoReflect.Descriptor instead.
 func (*NodeActivity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *NodeActivity) GetRecordsIn() float64 {
@@ -5582,7 +5814,7 @@ type FeedRequest struct {
 
 func (x *FeedRequest) Reset() {
 	*x = FeedRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5594,7 +5826,7 @@ func (x *FeedRequest) String() string {
 func (*FeedRequest) ProtoMessage() {}
 
 func (x *FeedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5607,7 +5839,7 @@ func (x *FeedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedRequest.ProtoReflect.Descriptor instead.
 func (*FeedRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *FeedRequest) GetVersion() uint64 {
@@ -5643,7 +5875,7 @@ type FeedResponse struct {
 
 func (x *FeedResponse) Reset() {
 	*x = FeedResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5655,7 +5887,7 @@ func (x *FeedResponse) String() string {
 func (*FeedResponse) ProtoMessage() {}
 
 func (x *FeedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5668,7 +5900,7 @@ func (x *FeedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedResponse.ProtoReflect.Descriptor instead.
 func (*FeedResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *FeedResponse) GetMembers() []*Member {
@@ -5708,7 +5940,7 @@ type MemberList struct {
 
 func (x *MemberList) Reset() {
 	*x = MemberList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5720,7 +5952,7 @@ func (x *MemberList) String() string {
 func (*MemberList) ProtoMessage() {}
 
 func (x *MemberList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5733,7 +5965,7 @@ func (x *MemberList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberList.ProtoReflect.Descriptor instead.
 func (*MemberList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *MemberList) GetMembers() []*Member {
@@ -5754,7 +5986,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5766,7 +5998,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5779,7 +6011,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Member) GetId() string {
@@ -5815,7 +6047,7 @@ type Leadership struct {
 
 func (x *Leadership) Reset() {
 	*x = Leadership{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5827,7 +6059,7 @@ func (x *Leadership) String() string {
 func (*Leadership) ProtoMessage() {}
 
 func (x *Leadership) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5840,7 +6072,7 @@ func (x *Leadership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leadership.ProtoReflect.Descriptor instead.
 func (*Leadership) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Leadership) GetLeader() string {
@@ -5884,7 +6116,7 @@ type Proposal struct {
 
 func (x *Proposal) Reset() {
 	*x = Proposal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5896,7 +6128,7 @@ func (x *Proposal) String() string {
 func (*Proposal) ProtoMessage() {}
 
 func (x *Proposal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5909,7 +6141,7 @@ func (x *Proposal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal.ProtoReflect.Descriptor instead.
 func (*Proposal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Proposal) GetRequestId() string {
@@ -5961,7 +6193,7 @@ type ClientCredential struct {
 
 func (x *ClientCredential) Reset() {
 	*x = ClientCredential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5973,7 +6205,7 @@ func (x *ClientCredential) String() string {
 func (*ClientCredential) ProtoMessage() {}
 
 func (x *ClientCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5986,7 +6218,7 @@ func (x *ClientCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientCredential.ProtoReflect.Descriptor instead.
 func (*ClientCredential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ClientCredential) GetAddress() string {
@@ -6111,7 +6343,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6123,7 +6355,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6136,7 +6368,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Command) GetCommand() isCommand_Command {
@@ -7195,7 +7427,7 @@ type AbandonShard struct {
 
 func (x *AbandonShard) Reset() {
 	*x = AbandonShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7207,7 +7439,7 @@ func (x *AbandonShard) String() string {
 func (*AbandonShard) ProtoMessage() {}
 
 func (x *AbandonShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7220,7 +7452,7 @@ func (x *AbandonShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonShard.ProtoReflect.Descriptor instead.
 func (*AbandonShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *AbandonShard) GetTopic() []byte {
@@ -7247,7 +7479,7 @@ type ActivateSigningKey struct {
 
 func (x *ActivateSigningKey) Reset() {
 	*x = ActivateSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7259,7 +7491,7 @@ func (x *ActivateSigningKey) String() string {
 func (*ActivateSigningKey) ProtoMessage() {}
 
 func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7272,7 +7504,7 @@ func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateSigningKey.ProtoReflect.Descriptor instead.
 func (*ActivateSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ActivateSigningKey) GetTenant() string {
@@ -7298,7 +7530,7 @@ type AllocateProducerIDs struct {
 
 func (x *AllocateProducerIDs) Reset() {
 	*x = AllocateProducerIDs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7310,7 +7542,7 @@ func (x *AllocateProducerIDs) String() string {
 func (*AllocateProducerIDs) ProtoMessage() {}
 
 func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7323,7 +7555,7 @@ func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocateProducerIDs.ProtoReflect.Descriptor instead.
 func (*AllocateProducerIDs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *AllocateProducerIDs) GetCount() int32 {
@@ -7349,7 +7581,7 @@ type AlterCredentials struct {
 
 func (x *AlterCredentials) Reset() {
 	*x = AlterCredentials{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7361,7 +7593,7 @@ func (x *AlterCredentials) String() string {
 func (*AlterCredentials) ProtoMessage() {}
 
 func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7374,7 +7606,7 @@ func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterCredentials.ProtoReflect.Descriptor instead.
 func (*AlterCredentials) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *AlterCredentials) GetTenant() string {
@@ -7443,7 +7675,7 @@ type AlterPartitions struct {
 
 func (x *AlterPartitions) Reset() {
 	*x = AlterPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7455,7 +7687,7 @@ func (x *AlterPartitions) String() string {
 func (*AlterPartitions) ProtoMessage() {}
 
 func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7468,7 +7700,7 @@ func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterPartitions.ProtoReflect.Descriptor instead.
 func (*AlterPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *AlterPartitions) GetBroker() int32 {
@@ -7495,7 +7727,7 @@ type ChangeACLs struct {
 
 func (x *ChangeACLs) Reset() {
 	*x = ChangeACLs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7507,7 +7739,7 @@ func (x *ChangeACLs) String() string {
 func (*ChangeACLs) ProtoMessage() {}
 
 func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7520,7 +7752,7 @@ func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeACLs.ProtoReflect.Descriptor instead.
 func (*ChangeACLs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ChangeACLs) GetRemove() []*Policy {
@@ -7549,7 +7781,7 @@ type CreateLogin struct {
 
 func (x *CreateLogin) Reset() {
 	*x = CreateLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7561,7 +7793,7 @@ func (x *CreateLogin) String() string {
 func (*CreateLogin) ProtoMessage() {}
 
 func (x *CreateLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7574,7 +7806,7 @@ func (x *CreateLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLogin.ProtoReflect.Descriptor instead.
 func (*CreateLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *CreateLogin) GetLogin() *Login {
@@ -7616,7 +7848,7 @@ type CreateNamespace struct {
 
 func (x *CreateNamespace) Reset() {
 	*x = CreateNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7628,7 +7860,7 @@ func (x *CreateNamespace) String() string {
 func (*CreateNamespace) ProtoMessage() {}
 
 func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7641,7 +7873,7 @@ func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNamespace.ProtoReflect.Descriptor instead.
 func (*CreateNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *CreateNamespace) GetTenant() string {
@@ -7675,7 +7907,7 @@ type CreatePartitions struct {
 
 func (x *CreatePartitions) Reset() {
 	*x = CreatePartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7687,7 +7919,7 @@ func (x *CreatePartitions) String() string {
 func (*CreatePartitions) ProtoMessage() {}
 
 func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7700,7 +7932,7 @@ func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePartitions.ProtoReflect.Descriptor instead.
 func (*CreatePartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *CreatePartitions) GetTopics() []*NewPartitions {
@@ -7727,7 +7959,7 @@ type CreateResources struct {
 
 func (x *CreateResources) Reset() {
 	*x = CreateResources{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7739,7 +7971,7 @@ func (x *CreateResources) String() string {
 func (*CreateResources) ProtoMessage() {}
 
 func (x *CreateResources) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7752,7 +7984,7 @@ func (x *CreateResources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResources.ProtoReflect.Descriptor instead.
 func (*CreateResources) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *CreateResources) GetStreams() []*NewStream {
@@ -7778,7 +8010,7 @@ type CreateStreams struct {
 
 func (x *CreateStreams) Reset() {
 	*x = CreateStreams{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7790,7 +8022,7 @@ func (x *CreateStreams) String() string {
 func (*CreateStreams) ProtoMessage() {}
 
 func (x *CreateStreams) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7803,7 +8035,7 @@ func (x *CreateStreams) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreams.ProtoReflect.Descriptor instead.
 func (*CreateStreams) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *CreateStreams) GetStreams() []*NewStream {
@@ -7824,7 +8056,7 @@ type CreateTenant struct {
 
 func (x *CreateTenant) Reset() {
 	*x = CreateTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7836,7 +8068,7 @@ func (x *CreateTenant) String() string {
 func (*CreateTenant) ProtoMessage() {}
 
 func (x *CreateTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7849,7 +8081,7 @@ func (x *CreateTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenant.ProtoReflect.Descriptor instead.
 func (*CreateTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *CreateTenant) GetName() string {
@@ -7883,7 +8115,7 @@ type CreateTopics struct {
 
 func (x *CreateTopics) Reset() {
 	*x = CreateTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7895,7 +8127,7 @@ func (x *CreateTopics) String() string {
 func (*CreateTopics) ProtoMessage() {}
 
 func (x *CreateTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7908,7 +8140,7 @@ func (x *CreateTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTopics.ProtoReflect.Descriptor instead.
 func (*CreateTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *CreateTopics) GetTopics() []*NewTopic {
@@ -7938,7 +8170,7 @@ type CreateUser struct {
 
 func (x *CreateUser) Reset() {
 	*x = CreateUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7950,7 +8182,7 @@ func (x *CreateUser) String() string {
 func (*CreateUser) ProtoMessage() {}
 
 func (x *CreateUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7963,7 +8195,7 @@ func (x *CreateUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUser.ProtoReflect.Descriptor instead.
 func (*CreateUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *CreateUser) GetUser() *User {
@@ -8013,7 +8245,7 @@ type DeleteCache struct {
 
 func (x *DeleteCache) Reset() {
 	*x = DeleteCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8025,7 +8257,7 @@ func (x *DeleteCache) String() string {
 func (*DeleteCache) ProtoMessage() {}
 
 func (x *DeleteCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8038,7 +8270,7 @@ func (x *DeleteCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCache.ProtoReflect.Descriptor instead.
 func (*DeleteCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *DeleteCache) GetTenant() string {
@@ -8078,7 +8310,7 @@ type DeleteGrouping struct {
 
 func (x *DeleteGrouping) Reset() {
 	*x = DeleteGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8090,7 +8322,7 @@ func (x *DeleteGrouping) String() string {
 func (*DeleteGrouping) ProtoMessage() {}
 
 func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8103,7 +8335,7 @@ func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGrouping.ProtoReflect.Descriptor instead.
 func (*DeleteGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *DeleteGrouping) GetGrouping() *Grouping {
@@ -8123,7 +8355,7 @@ type DeleteIssuer struct {
 
 func (x *DeleteIssuer) Reset() {
 	*x = DeleteIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8135,7 +8367,7 @@ func (x *DeleteIssuer) String() string {
 func (*DeleteIssuer) ProtoMessage() {}
 
 func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8148,7 +8380,7 @@ func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteIssuer.ProtoReflect.Descriptor instead.
 func (*DeleteIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *DeleteIssuer) GetTenant() string {
@@ -8175,7 +8407,7 @@ type DeleteNamespace struct {
 
 func (x *DeleteNamespace) Reset() {
 	*x = DeleteNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8187,7 +8419,7 @@ func (x *DeleteNamespace) String() string {
 func (*DeleteNamespace) ProtoMessage() {}
 
 func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8200,7 +8432,7 @@ func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespace.ProtoReflect.Descriptor instead.
 func (*DeleteNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *DeleteNamespace) GetTenant() string {
@@ -8226,7 +8458,7 @@ type DeletePolicy struct {
 
 func (x *DeletePolicy) Reset() {
 	*x = DeletePolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8238,7 +8470,7 @@ func (x *DeletePolicy) String() string {
 func (*DeletePolicy) ProtoMessage() {}
 
 func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8251,7 +8483,7 @@ func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePolicy.ProtoReflect.Descriptor instead.
 func (*DeletePolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *DeletePolicy) GetPolicy() *Policy {
@@ -8270,7 +8502,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8282,7 +8514,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8295,7 +8527,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *DeleteTenant) GetName() string {
@@ -8314,7 +8546,7 @@ type DeleteTopics struct {
 
 func (x *DeleteTopics) Reset() {
 	*x = DeleteTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8326,7 +8558,7 @@ func (x *DeleteTopics) String() string {
 func (*DeleteTopics) ProtoMessage() {}
 
 func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8339,7 +8571,7 @@ func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTopics.ProtoReflect.Descriptor instead.
 func (*DeleteTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *DeleteTopics) GetTopics() []*TopicRef {
@@ -8359,7 +8591,7 @@ type DeleteUser struct {
 
 func (x *DeleteUser) Reset() {
 	*x = DeleteUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8371,7 +8603,7 @@ func (x *DeleteUser) String() string {
 func (*DeleteUser) ProtoMessage() {}
 
 func (x *DeleteUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8384,7 +8616,7 @@ func (x *DeleteUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUser.ProtoReflect.Descriptor instead.
 func (*DeleteUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *DeleteUser) GetTenant() string {
@@ -8411,7 +8643,7 @@ type DrainNode struct {
 
 func (x *DrainNode) Reset() {
 	*x = DrainNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8423,7 +8655,7 @@ func (x *DrainNode) String() string {
 func (*DrainNode) ProtoMessage() {}
 
 func (x *DrainNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8436,7 +8668,7 @@ func (x *DrainNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNode.ProtoReflect.Descriptor instead.
 func (*DrainNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *DrainNode) GetId() string {
@@ -8462,7 +8694,7 @@ type FinalizeFeature struct {
 
 func (x *FinalizeFeature) Reset() {
 	*x = FinalizeFeature{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8474,7 +8706,7 @@ func (x *FinalizeFeature) String() string {
 func (*FinalizeFeature) ProtoMessage() {}
 
 func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8487,7 +8719,7 @@ func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeFeature.ProtoReflect.Descriptor instead.
 func (*FinalizeFeature) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *FinalizeFeature) GetFeature() uint32 {
@@ -8506,7 +8738,7 @@ type FinalizeMetadataVersion struct {
 
 func (x *FinalizeMetadataVersion) Reset() {
 	*x = FinalizeMetadataVersion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8518,7 +8750,7 @@ func (x *FinalizeMetadataVersion) String() string {
 func (*FinalizeMetadataVersion) ProtoMessage() {}
 
 func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8531,7 +8763,7 @@ func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeMetadataVersion.ProtoReflect.Descriptor instead.
 func (*FinalizeMetadataVersion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *FinalizeMetadataVersion) GetVersion() uint32 {
@@ -8555,7 +8787,7 @@ type InitializeTenant struct {
 
 func (x *InitializeTenant) Reset() {
 	*x = InitializeTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8567,7 +8799,7 @@ func (x *InitializeTenant) String() string {
 func (*InitializeTenant) ProtoMessage() {}
 
 func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8580,7 +8812,7 @@ func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitializeTenant.ProtoReflect.Descriptor instead.
 func (*InitializeTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *InitializeTenant) GetName() string {
@@ -8635,7 +8867,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8647,7 +8879,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8660,7 +8892,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *MoveShards) GetMoves() []*ShardMove {
@@ -8686,7 +8918,7 @@ type PausePlacement struct {
 
 func (x *PausePlacement) Reset() {
 	*x = PausePlacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8698,7 +8930,7 @@ func (x *PausePlacement) String() string {
 func (*PausePlacement) ProtoMessage() {}
 
 func (x *PausePlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8711,7 +8943,7 @@ func (x *PausePlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausePlacement.ProtoReflect.Descriptor instead.
 func (*PausePlacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *PausePlacement) GetPaused() bool {
@@ -8732,7 +8964,7 @@ type PlaceCache struct {
 
 func (x *PlaceCache) Reset() {
 	*x = PlaceCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8744,7 +8976,7 @@ func (x *PlaceCache) String() string {
 func (*PlaceCache) ProtoMessage() {}
 
 func (x *PlaceCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8757,7 +8989,7 @@ func (x *PlaceCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceCache.ProtoReflect.Descriptor instead.
 func (*PlaceCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *PlaceCache) GetTenant() string {
@@ -8790,7 +9022,7 @@ type PutGrouping struct {
 
 func (x *PutGrouping) Reset() {
 	*x = PutGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8802,7 +9034,7 @@ func (x *PutGrouping) String() string {
 func (*PutGrouping) ProtoMessage() {}
 
 func (x *PutGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8815,7 +9047,7 @@ func (x *PutGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutGrouping.ProtoReflect.Descriptor instead.
 func (*PutGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *PutGrouping) GetGrouping() *Grouping {
@@ -8836,7 +9068,7 @@ type PutIssuer struct {
 
 func (x *PutIssuer) Reset() {
 	*x = PutIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8848,7 +9080,7 @@ func (x *PutIssuer) String() string {
 func (*PutIssuer) ProtoMessage() {}
 
 func (x *PutIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8861,7 +9093,7 @@ func (x *PutIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutIssuer.ProtoReflect.Descriptor instead.
 func (*PutIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *PutIssuer) GetTenant() string {
@@ -8894,7 +9126,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8906,7 +9138,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8919,7 +9151,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *PutPolicy) GetPolicy() *Policy {
@@ -8939,7 +9171,7 @@ type PutSigningKey struct {
 
 func (x *PutSigningKey) Reset() {
 	*x = PutSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8951,7 +9183,7 @@ func (x *PutSigningKey) String() string {
 func (*PutSigningKey) ProtoMessage() {}
 
 func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8964,7 +9196,7 @@ func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSigningKey.ProtoReflect.Descriptor instead.
 func (*PutSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *PutSigningKey) GetTenant() string {
@@ -8990,7 +9222,7 @@ type ReassignPartitions struct {
 
 func (x *ReassignPartitions) Reset() {
 	*x = ReassignPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9002,7 +9234,7 @@ func (x *ReassignPartitions) String() string {
 func (*ReassignPartitions) ProtoMessage() {}
 
 func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9015,7 +9247,7 @@ func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReassignPartitions.ProtoReflect.Descriptor instead.
 func (*ReassignPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ReassignPartitions) GetChanges() []*Reassignment {
@@ -9039,7 +9271,7 @@ type RefreshLogin struct {
 
 func (x *RefreshLogin) Reset() {
 	*x = RefreshLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9051,7 +9283,7 @@ func (x *RefreshLogin) String() string {
 func (*RefreshLogin) ProtoMessage() {}
 
 func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9064,7 +9296,7 @@ func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshLogin.ProtoReflect.Descriptor instead.
 func (*RefreshLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *RefreshLogin) GetTenant() string {
@@ -9134,7 +9366,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9146,7 +9378,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9159,7 +9391,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *RegisterNode) GetId() string {
@@ -9292,7 +9524,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9304,7 +9536,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9317,7 +9549,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *RemoveNode) GetId() string {
@@ -9351,7 +9583,7 @@ type RevokeNode struct {
 
 func (x *RevokeNode) Reset() {
 	*x = RevokeNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9363,7 +9595,7 @@ func (x *RevokeNode) String() string {
 func (*RevokeNode) ProtoMessage() {}
 
 func (x *RevokeNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9376,7 +9608,7 @@ func (x *RevokeNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeNode.ProtoReflect.Descriptor instead.
 func (*RevokeNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *RevokeNode) GetId() string {
@@ -9403,7 +9635,7 @@ type ReportLostReplicas struct {
 
 func (x *ReportLostReplicas) Reset() {
 	*x = ReportLostReplicas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9415,7 +9647,7 @@ func (x *ReportLostReplicas) String() string {
 func (*ReportLostReplicas) ProtoMessage() {}
 
 func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9428,7 +9660,7 @@ func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLostReplicas.ProtoReflect.Descriptor instead.
 func (*ReportLostReplicas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *ReportLostReplicas) GetBroker() int32 {
@@ -9455,7 +9687,7 @@ type ReportMissingLogs struct {
 
 func (x *ReportMissingLogs) Reset() {
 	*x = ReportMissingLogs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9467,7 +9699,7 @@ func (x *ReportMissingLogs) String() string {
 func (*ReportMissingLogs) ProtoMessage() {}
 
 func (x *ReportMissingLogs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9480,7 +9712,7 @@ func (x *ReportMissingLogs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMissingLogs.ProtoReflect.Descriptor instead.
 func (*ReportMissingLogs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *ReportMissingLogs) GetBroker() int32 {
@@ -9507,7 +9739,7 @@ type MissingLog struct {
 
 func (x *MissingLog) Reset() {
 	*x = MissingLog{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9519,7 +9751,7 @@ func (x *MissingLog) String() string {
 func (*MissingLog) ProtoMessage() {}
 
 func (x *MissingLog) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9532,7 +9764,7 @@ func (x *MissingLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingLog.ProtoReflect.Descriptor instead.
 func (*MissingLog) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *MissingLog) GetShard() *ShardID {
@@ -9559,7 +9791,7 @@ type ReportLaterEpochs struct {
 
 func (x *ReportLaterEpochs) Reset() {
 	*x = ReportLaterEpochs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9571,7 +9803,7 @@ func (x *ReportLaterEpochs) String() string {
 func (*ReportLaterEpochs) ProtoMessage() {}
 
 func (x *ReportLaterEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9584,7 +9816,7 @@ func (x *ReportLaterEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLaterEpochs.ProtoReflect.Descriptor instead.
 func (*ReportLaterEpochs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *ReportLaterEpochs) GetBroker() int32 {
@@ -9611,7 +9843,7 @@ type LaterEpoch struct {
 
 func (x *LaterEpoch) Reset() {
 	*x = LaterEpoch{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9623,7 +9855,7 @@ func (x *LaterEpoch) String() string {
 func (*LaterEpoch) ProtoMessage() {}
 
 func (x *LaterEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9636,7 +9868,7 @@ func (x *LaterEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaterEpoch.ProtoReflect.Descriptor instead.
 func (*LaterEpoch) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *LaterEpoch) GetShard() *ShardID {
@@ -9663,7 +9895,7 @@ type RetireSigningKey struct {
 
 func (x *RetireSigningKey) Reset() {
 	*x = RetireSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9675,7 +9907,7 @@ func (x *RetireSigningKey) String() string {
 func (*RetireSigningKey) ProtoMessage() {}
 
 func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9688,7 +9920,7 @@ func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireSigningKey.ProtoReflect.Descriptor instead.
 func (*RetireSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *RetireSigningKey) GetTenant() string {
@@ -9714,7 +9946,7 @@ type RevokePrincipal struct {
 
 func (x *RevokePrincipal) Reset() {
 	*x = RevokePrincipal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9726,7 +9958,7 @@ func (x *RevokePrincipal) String() string {
 func (*RevokePrincipal) ProtoMessage() {}
 
 func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9739,7 +9971,7 @@ func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokePrincipal.ProtoReflect.Descriptor instead.
 func (*RevokePrincipal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *RevokePrincipal) GetRevocation() *Revocation {
@@ -9759,7 +9991,7 @@ type SetClientQuotas struct {
 
 func (x *SetClientQuotas) Reset() {
 	*x = SetClientQuotas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9771,7 +10003,7 @@ func (x *SetClientQuotas) String() string {
 func (*SetClientQuotas) ProtoMessage() {}
 
 func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9784,7 +10016,7 @@ func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClientQuotas.ProtoReflect.Descriptor instead.
 func (*SetClientQuotas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *SetClientQuotas) GetChanges() []*QuotaChange {
@@ -9815,7 +10047,7 @@ type SetGroupConfig struct {
 
 func (x *SetGroupConfig) Reset() {
 	*x = SetGroupConfig{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9827,7 +10059,7 @@ func (x *SetGroupConfig) String() string {
 func (*SetGroupConfig) ProtoMessage() {}
 
 func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9840,7 +10072,7 @@ func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGroupConfig.ProtoReflect.Descriptor instead.
 func (*SetGroupConfig) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *SetGroupConfig) GetTenant() string {
@@ -9896,7 +10128,7 @@ type DeadLetterGrant struct {
 
 func (x *DeadLetterGrant) Reset() {
 	*x = DeadLetterGrant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9908,7 +10140,7 @@ func (x *DeadLetterGrant) String() string {
 func (*DeadLetterGrant) ProtoMessage() {}
 
 func (x *DeadLetterGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9921,7 +10153,7 @@ func (x *DeadLetterGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterGrant.ProtoReflect.Descriptor instead.
 func (*DeadLetterGrant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *DeadLetterGrant) GetTopic() string {
@@ -9955,7 +10187,7 @@ type SetNodeSettings struct {
 
 func (x *SetNodeSettings) Reset() {
 	*x = SetNodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9967,7 +10199,7 @@ func (x *SetNodeSettings) String() string {
 func (*SetNodeSettings) ProtoMessage() {}
 
 func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9980,7 +10212,7 @@ func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeSettings.ProtoReflect.Descriptor instead.
 func (*SetNodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *SetNodeSettings) GetId() string {
@@ -10012,7 +10244,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10024,7 +10256,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10037,7 +10269,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *SetQuota) GetScope() *Scope {
@@ -10099,7 +10331,7 @@ type SetTopicConfigs struct {
 
 func (x *SetTopicConfigs) Reset() {
 	*x = SetTopicConfigs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10111,7 +10343,7 @@ func (x *SetTopicConfigs) String() string {
 func (*SetTopicConfigs) ProtoMessage() {}
 
 func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10124,7 +10356,7 @@ func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicConfigs.ProtoReflect.Descriptor instead.
 func (*SetTopicConfigs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *SetTopicConfigs) GetTopics() []*TopicConfigChange {
@@ -10152,7 +10384,7 @@ type SetTopicDefaults struct {
 
 func (x *SetTopicDefaults) Reset() {
 	*x = SetTopicDefaults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10164,7 +10396,7 @@ func (x *SetTopicDefaults) String() string {
 func (*SetTopicDefaults) ProtoMessage() {}
 
 func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10177,7 +10409,7 @@ func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicDefaults.ProtoReflect.Descriptor instead.
 func (*SetTopicDefaults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *SetTopicDefaults) GetChanges() []*ConfigChange {
@@ -10210,7 +10442,7 @@ type StartRebalance struct {
 
 func (x *StartRebalance) Reset() {
 	*x = StartRebalance{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10222,7 +10454,7 @@ func (x *StartRebalance) String() string {
 func (*StartRebalance) ProtoMessage() {}
 
 func (x *StartRebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10235,7 +10467,7 @@ func (x *StartRebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRebalance.ProtoReflect.Descriptor instead.
 func (*StartRebalance) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *StartRebalance) GetUnpin() bool {
@@ -10256,7 +10488,7 @@ type StopNode struct {
 
 func (x *StopNode) Reset() {
 	*x = StopNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10268,7 +10500,7 @@ func (x *StopNode) String() string {
 func (*StopNode) ProtoMessage() {}
 
 func (x *StopNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10281,7 +10513,7 @@ func (x *StopNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopNode.ProtoReflect.Descriptor instead.
 func (*StopNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *StopNode) GetBroker() int32 {
@@ -10315,7 +10547,7 @@ type ThrottleMoves struct {
 
 func (x *ThrottleMoves) Reset() {
 	*x = ThrottleMoves{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10327,7 +10559,7 @@ func (x *ThrottleMoves) String() string {
 func (*ThrottleMoves) ProtoMessage() {}
 
 func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10340,7 +10572,7 @@ func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleMoves.ProtoReflect.Descriptor instead.
 func (*ThrottleMoves) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *ThrottleMoves) GetBytesPerSecond() int64 {
@@ -10368,7 +10600,7 @@ type ThrottleNode struct {
 
 func (x *ThrottleNode) Reset() {
 	*x = ThrottleNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10380,7 +10612,7 @@ func (x *ThrottleNode) String() string {
 func (*ThrottleNode) ProtoMessage() {}
 
 func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10393,7 +10625,7 @@ func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleNode.ProtoReflect.Descriptor instead.
 func (*ThrottleNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *ThrottleNode) GetBroker() int32 {
@@ -10431,7 +10663,7 @@ type UpdateCache struct {
 
 func (x *UpdateCache) Reset() {
 	*x = UpdateCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10443,7 +10675,7 @@ func (x *UpdateCache) String() string {
 func (*UpdateCache) ProtoMessage() {}
 
 func (x *UpdateCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10456,7 +10688,7 @@ func (x *UpdateCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateCache.ProtoReflect.Descriptor instead.
 func (*UpdateCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *UpdateCache) GetTenant() string {
@@ -10516,7 +10748,7 @@ type UpdateStream struct {
 
 func (x *UpdateStream) Reset() {
 	*x = UpdateStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10528,7 +10760,7 @@ func (x *UpdateStream) String() string {
 func (*UpdateStream) ProtoMessage() {}
 
 func (x *UpdateStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10541,7 +10773,7 @@ func (x *UpdateStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStream.ProtoReflect.Descriptor instead.
 func (*UpdateStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{152}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *UpdateStream) GetStream() *TopicRef {
@@ -10608,7 +10840,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10620,7 +10852,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10633,7 +10865,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{153}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *Credential) GetId() string {
@@ -10704,7 +10936,7 @@ type PartitionChange struct {
 
 func (x *PartitionChange) Reset() {
 	*x = PartitionChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10716,7 +10948,7 @@ func (x *PartitionChange) String() string {
 func (*PartitionChange) ProtoMessage() {}
 
 func (x *PartitionChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10729,7 +10961,7 @@ func (x *PartitionChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionChange.ProtoReflect.Descriptor instead.
 func (*PartitionChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{154}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *PartitionChange) GetTopic() []byte {
@@ -10826,7 +11058,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10838,7 +11070,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10851,7 +11083,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{155}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *Login) GetTenant() string {
@@ -10928,7 +11160,7 @@ type NewPartitions struct {
 
 func (x *NewPartitions) Reset() {
 	*x = NewPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10940,7 +11172,7 @@ func (x *NewPartitions) String() string {
 func (*NewPartitions) ProtoMessage() {}
 
 func (x *NewPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10953,7 +11185,7 @@ func (x *NewPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewPartitions.ProtoReflect.Descriptor instead.
 func (*NewPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{156}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *NewPartitions) GetTopic() *TopicRef {
@@ -10995,7 +11227,7 @@ type NewStream struct {
 
 func (x *NewStream) Reset() {
 	*x = NewStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11007,7 +11239,7 @@ func (x *NewStream) String() string {
 func (*NewStream) ProtoMessage() {}
 
 func (x *NewStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11020,7 +11252,7 @@ func (x *NewStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewStream.ProtoReflect.Descriptor instead.
 func (*NewStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{157}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *NewStream) GetTopicRef() *TopicRef {
@@ -11109,7 +11341,7 @@ type NewCache struct {
 
 func (x *NewCache) Reset() {
 	*x = NewCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11121,7 +11353,7 @@ func (x *NewCache) String() string {
 func (*NewCache) ProtoMessage() {}
 
 func (x *NewCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11134,7 +11366,7 @@ func (x *NewCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCache.ProtoReflect.Descriptor instead.
 func (*NewCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{158}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *NewCache) GetTopicRef() *TopicRef {
@@ -11203,7 +11435,7 @@ type NewSigningKey struct {
 
 func (x *NewSigningKey) Reset() {
 	*x = NewSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11215,7 +11447,7 @@ func (x *NewSigningKey) String() string {
 func (*NewSigningKey) ProtoMessage() {}
 
 func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11228,7 +11460,7 @@ func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSigningKey.ProtoReflect.Descriptor instead.
 func (*NewSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{159}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *NewSigningKey) GetId() string {
@@ -11266,7 +11498,7 @@ type NewTopic struct {
 
 func (x *NewTopic) Reset() {
 	*x = NewTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11278,7 +11510,7 @@ func (x *NewTopic) String() string {
 func (*NewTopic) ProtoMessage() {}
 
 func (x *NewTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11291,7 +11523,7 @@ func (x *NewTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewTopic.ProtoReflect.Descriptor instead.
 func (*NewTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{160}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *NewTopic) GetId() []byte {
@@ -11396,7 +11628,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11408,7 +11640,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11421,7 +11653,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{161}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *User) GetTenant() string {
@@ -11457,7 +11689,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11469,7 +11701,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11482,7 +11714,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{162}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *Policy) GetTenant() string {
@@ -11524,7 +11756,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11536,7 +11768,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11549,7 +11781,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{163}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -11585,7 +11817,7 @@ type TopicRef struct {
 
 func (x *TopicRef) Reset() {
 	*x = TopicRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11597,7 +11829,7 @@ func (x *TopicRef) String() string {
 func (*TopicRef) ProtoMessage() {}
 
 func (x *TopicRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11610,7 +11842,7 @@ func (x *TopicRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRef.ProtoReflect.Descriptor instead.
 func (*TopicRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{164}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *TopicRef) GetId() []byte {
@@ -11658,7 +11890,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11670,7 +11902,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11683,7 +11915,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *Issuer) GetUrl() string {
@@ -11763,7 +11995,7 @@ type ShardMove struct {
 
 func (x *ShardMove) Reset() {
 	*x = ShardMove{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11775,7 +12007,7 @@ func (x *ShardMove) String() string {
 func (*ShardMove) ProtoMessage() {}
 
 func (x *ShardMove) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11788,7 +12020,7 @@ func (x *ShardMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMove.ProtoReflect.Descriptor instead.
 func (*ShardMove) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{166}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *ShardMove) GetTopic() []byte {
@@ -11843,7 +12075,7 @@ type MoveLimits struct {
 
 func (x *MoveLimits) Reset() {
 	*x = MoveLimits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11855,7 +12087,7 @@ func (x *MoveLimits) String() string {
 func (*MoveLimits) ProtoMessage() {}
 
 func (x *MoveLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11868,7 +12100,7 @@ func (x *MoveLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLimits.ProtoReflect.Descriptor instead.
 func (*MoveLimits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *MoveLimits) GetCluster() int64 {
@@ -11896,7 +12128,7 @@ type Reassignment struct {
 
 func (x *Reassignment) Reset() {
 	*x = Reassignment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11908,7 +12140,7 @@ func (x *Reassignment) String() string {
 func (*Reassignment) ProtoMessage() {}
 
 func (x *Reassignment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11921,7 +12153,7 @@ func (x *Reassignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reassignment.ProtoReflect.Descriptor instead.
 func (*Reassignment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *Reassignment) GetTopic() []byte {
@@ -11957,7 +12189,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11969,7 +12201,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11982,7 +12214,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *Revocation) GetTenant() string {
@@ -12023,7 +12255,7 @@ type QuotaChange struct {
 
 func (x *QuotaChange) Reset() {
 	*x = QuotaChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12035,7 +12267,7 @@ func (x *QuotaChange) String() string {
 func (*QuotaChange) ProtoMessage() {}
 
 func (x *QuotaChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12048,7 +12280,7 @@ func (x *QuotaChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaChange.ProtoReflect.Descriptor instead.
 func (*QuotaChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{170}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *QuotaChange) GetEntity() *QuotaEntity {
@@ -12076,7 +12308,7 @@ type ConfigChange struct {
 
 func (x *ConfigChange) Reset() {
 	*x = ConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12088,7 +12320,7 @@ func (x *ConfigChange) String() string {
 func (*ConfigChange) ProtoMessage() {}
 
 func (x *ConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12101,7 +12333,7 @@ func (x *ConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigChange.ProtoReflect.Descriptor instead.
 func (*ConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{171}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *ConfigChange) GetName() string {
@@ -12136,7 +12368,7 @@ type NodeSettings struct {
 
 func (x *NodeSettings) Reset() {
 	*x = NodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12148,7 +12380,7 @@ func (x *NodeSettings) String() string {
 func (*NodeSettings) ProtoMessage() {}
 
 func (x *NodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12161,7 +12393,7 @@ func (x *NodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSettings.ProtoReflect.Descriptor instead.
 func (*NodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{172}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *NodeSettings) GetRetentionMs() int64 {
@@ -12195,7 +12427,7 @@ type Scope struct {
 
 func (x *Scope) Reset() {
 	*x = Scope{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12207,7 +12439,7 @@ func (x *Scope) String() string {
 func (*Scope) ProtoMessage() {}
 
 func (x *Scope) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12220,7 +12452,7 @@ func (x *Scope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scope.ProtoReflect.Descriptor instead.
 func (*Scope) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{173}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *Scope) GetTenant() string {
@@ -12248,7 +12480,7 @@ type TopicConfigChange struct {
 
 func (x *TopicConfigChange) Reset() {
 	*x = TopicConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12260,7 +12492,7 @@ func (x *TopicConfigChange) String() string {
 func (*TopicConfigChange) ProtoMessage() {}
 
 func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12273,7 +12505,7 @@ func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicConfigChange.ProtoReflect.Descriptor instead.
 func (*TopicConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{174}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *TopicConfigChange) GetTopic() *TopicRef {
@@ -12307,7 +12539,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12319,7 +12551,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12332,7 +12564,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{175}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *Retention) GetMs() int64 {
@@ -12363,7 +12595,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12375,7 +12607,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12388,7 +12620,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{176}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *Result) GetVersion() uint64 {
@@ -12444,7 +12676,7 @@ type QuotaEntity struct {
 
 func (x *QuotaEntity) Reset() {
 	*x = QuotaEntity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12456,7 +12688,7 @@ func (x *QuotaEntity) String() string {
 func (*QuotaEntity) ProtoMessage() {}
 
 func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12469,7 +12701,7 @@ func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaEntity.ProtoReflect.Descriptor instead.
 func (*QuotaEntity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{177}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *QuotaEntity) GetTenant() string {
@@ -12503,7 +12735,7 @@ type RateChange struct {
 
 func (x *RateChange) Reset() {
 	*x = RateChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12515,7 +12747,7 @@ func (x *RateChange) String() string {
 func (*RateChange) ProtoMessage() {}
 
 func (x *RateChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12528,7 +12760,7 @@ func (x *RateChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateChange.ProtoReflect.Descriptor instead.
 func (*RateChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{178}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *RateChange) GetRate() uint32 {
@@ -12557,7 +12789,7 @@ type ItemResult struct {
 
 func (x *ItemResult) Reset() {
 	*x = ItemResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12569,7 +12801,7 @@ func (x *ItemResult) String() string {
 func (*ItemResult) ProtoMessage() {}
 
 func (x *ItemResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12582,7 +12814,7 @@ func (x *ItemResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemResult.ProtoReflect.Descriptor instead.
 func (*ItemResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *ItemResult) GetErr() *Error {
@@ -12645,7 +12877,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12657,7 +12889,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12670,7 +12902,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{180}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *Node) GetId() string {
@@ -12851,7 +13083,7 @@ type QuotaName struct {
 
 func (x *QuotaName) Reset() {
 	*x = QuotaName{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12863,7 +13095,7 @@ func (x *QuotaName) String() string {
 func (*QuotaName) ProtoMessage() {}
 
 func (x *QuotaName) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12876,7 +13108,7 @@ func (x *QuotaName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaName.ProtoReflect.Descriptor instead.
 func (*QuotaName) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{181}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *QuotaName) GetKind() uint32 {
@@ -12916,7 +13148,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12928,7 +13160,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12941,7 +13173,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{182}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *Topic) GetId() []byte {
@@ -13067,7 +13299,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13079,7 +13311,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13092,7 +13324,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{183}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *Cache) GetId() []byte {
@@ -13179,7 +13411,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13191,7 +13423,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13204,7 +13436,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{184}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *Partition) GetLeader() int32 {
@@ -13268,7 +13500,7 @@ type Transient struct {
 
 func (x *Transient) Reset() {
 	*x = Transient{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13280,7 +13512,7 @@ func (x *Transient) String() string {
 func (*Transient) ProtoMessage() {}
 
 func (x *Transient) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13293,7 +13525,7 @@ func (x *Transient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transient.ProtoReflect.Descriptor instead.
 func (*Transient) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{185}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *Transient) GetTarget() []int32 {
@@ -13384,7 +13616,7 @@ type Replacement struct {
 
 func (x *Replacement) Reset() {
 	*x = Replacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13396,7 +13628,7 @@ func (x *Replacement) String() string {
 func (*Replacement) ProtoMessage() {}
 
 func (x *Replacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13409,7 +13641,7 @@ func (x *Replacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replacement.ProtoReflect.Descriptor instead.
 func (*Replacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{186}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *Replacement) GetBroker() int32 {
@@ -13444,7 +13676,7 @@ type MirrorReport struct {
 
 func (x *MirrorReport) Reset() {
 	*x = MirrorReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13456,7 +13688,7 @@ func (x *MirrorReport) String() string {
 func (*MirrorReport) ProtoMessage() {}
 
 func (x *MirrorReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13469,7 +13701,7 @@ func (x *MirrorReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorReport.ProtoReflect.Descriptor instead.
 func (*MirrorReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{187}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *MirrorReport) GetShards() []*MirrorShardStatus {
@@ -13507,7 +13739,7 @@ type WaitingGroup struct {
 
 func (x *WaitingGroup) Reset() {
 	*x = WaitingGroup{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13519,7 +13751,7 @@ func (x *WaitingGroup) String() string {
 func (*WaitingGroup) ProtoMessage() {}
 
 func (x *WaitingGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13532,7 +13764,7 @@ func (x *WaitingGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitingGroup.ProtoReflect.Descriptor instead.
 func (*WaitingGroup) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{188}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *WaitingGroup) GetMirror() string {
@@ -13593,7 +13825,7 @@ type CopiedGroup struct {
 
 func (x *CopiedGroup) Reset() {
 	*x = CopiedGroup{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13605,7 +13837,7 @@ func (x *CopiedGroup) String() string {
 func (*CopiedGroup) ProtoMessage() {}
 
 func (x *CopiedGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13618,7 +13850,7 @@ func (x *CopiedGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroup.ProtoReflect.Descriptor instead.
 func (*CopiedGroup) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{189}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *CopiedGroup) GetTenant() string {
@@ -13688,7 +13920,7 @@ type CopyResult struct {
 
 func (x *CopyResult) Reset() {
 	*x = CopyResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13700,7 +13932,7 @@ func (x *CopyResult) String() string {
 func (*CopyResult) ProtoMessage() {}
 
 func (x *CopyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13713,7 +13945,7 @@ func (x *CopyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyResult.ProtoReflect.Descriptor instead.
 func (*CopyResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{190}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *CopyResult) GetFollowed() int64 {
@@ -13747,7 +13979,7 @@ type CopiedGroupsQuery struct {
 
 func (x *CopiedGroupsQuery) Reset() {
 	*x = CopiedGroupsQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13759,7 +13991,7 @@ func (x *CopiedGroupsQuery) String() string {
 func (*CopiedGroupsQuery) ProtoMessage() {}
 
 func (x *CopiedGroupsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13772,7 +14004,7 @@ func (x *CopiedGroupsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroupsQuery.ProtoReflect.Descriptor instead.
 func (*CopiedGroupsQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{191}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *CopiedGroupsQuery) GetTenant() string {
@@ -13798,7 +14030,7 @@ type CopiedGroupList struct {
 
 func (x *CopiedGroupList) Reset() {
 	*x = CopiedGroupList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13810,7 +14042,7 @@ func (x *CopiedGroupList) String() string {
 func (*CopiedGroupList) ProtoMessage() {}
 
 func (x *CopiedGroupList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13823,7 +14055,7 @@ func (x *CopiedGroupList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroupList.ProtoReflect.Descriptor instead.
 func (*CopiedGroupList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{192}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *CopiedGroupList) GetGroups() []*CopiedGroupTopics {
@@ -13845,7 +14077,7 @@ type CopiedGroupTopics struct {
 
 func (x *CopiedGroupTopics) Reset() {
 	*x = CopiedGroupTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13857,7 +14089,7 @@ func (x *CopiedGroupTopics) String() string {
 func (*CopiedGroupTopics) ProtoMessage() {}
 
 func (x *CopiedGroupTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13870,7 +14102,7 @@ func (x *CopiedGroupTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroupTopics.ProtoReflect.Descriptor instead.
 func (*CopiedGroupTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{193}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *CopiedGroupTopics) GetName() string {
@@ -13910,7 +14142,7 @@ type QueueFollowResult struct {
 
 func (x *QueueFollowResult) Reset() {
 	*x = QueueFollowResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13922,7 +14154,7 @@ func (x *QueueFollowResult) String() string {
 func (*QueueFollowResult) ProtoMessage() {}
 
 func (x *QueueFollowResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13935,7 +14167,7 @@ func (x *QueueFollowResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueFollowResult.ProtoReflect.Descriptor instead.
 func (*QueueFollowResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{194}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *QueueFollowResult) GetIsLocal() bool {
@@ -13955,7 +14187,7 @@ type WrittenTopic struct {
 
 func (x *WrittenTopic) Reset() {
 	*x = WrittenTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13967,7 +14199,7 @@ func (x *WrittenTopic) String() string {
 func (*WrittenTopic) ProtoMessage() {}
 
 func (x *WrittenTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13980,7 +14212,7 @@ func (x *WrittenTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WrittenTopic.ProtoReflect.Descriptor instead.
 func (*WrittenTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{195}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *WrittenTopic) GetTopic() string {
@@ -14008,7 +14240,7 @@ type CopiedOffset struct {
 
 func (x *CopiedOffset) Reset() {
 	*x = CopiedOffset{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14020,7 +14252,7 @@ func (x *CopiedOffset) String() string {
 func (*CopiedOffset) ProtoMessage() {}
 
 func (x *CopiedOffset) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14033,7 +14265,7 @@ func (x *CopiedOffset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedOffset.ProtoReflect.Descriptor instead.
 func (*CopiedOffset) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{196}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *CopiedOffset) GetShard() *ShardID {
@@ -14068,7 +14300,7 @@ type AppliedSnapshot struct {
 
 func (x *AppliedSnapshot) Reset() {
 	*x = AppliedSnapshot{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14080,7 +14312,7 @@ func (x *AppliedSnapshot) String() string {
 func (*AppliedSnapshot) ProtoMessage() {}
 
 func (x *AppliedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14093,7 +14325,7 @@ func (x *AppliedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedSnapshot.ProtoReflect.Descriptor instead.
 func (*AppliedSnapshot) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{197}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *AppliedSnapshot) GetAdmit() []*WaitingGroup {
@@ -14136,7 +14368,7 @@ type MirrorShardStatus struct {
 
 func (x *MirrorShardStatus) Reset() {
 	*x = MirrorShardStatus{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14148,7 +14380,7 @@ func (x *MirrorShardStatus) String() string {
 func (*MirrorShardStatus) ProtoMessage() {}
 
 func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14161,7 +14393,7 @@ func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorShardStatus.ProtoReflect.Descriptor instead.
 func (*MirrorShardStatus) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{198}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *MirrorShardStatus) GetShard() *ShardID {
@@ -14276,7 +14508,7 @@ type MirrorDiscovery struct {
 
 func (x *MirrorDiscovery) Reset() {
 	*x = MirrorDiscovery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14288,7 +14520,7 @@ func (x *MirrorDiscovery) String() string {
 func (*MirrorDiscovery) ProtoMessage() {}
 
 func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14301,7 +14533,7 @@ func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorDiscovery.ProtoReflect.Descriptor instead.
 func (*MirrorDiscovery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{199}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *MirrorDiscovery) GetMirror() string {
@@ -14504,7 +14736,7 @@ type MirrorNote struct {
 
 func (x *MirrorNote) Reset() {
 	*x = MirrorNote{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14516,7 +14748,7 @@ func (x *MirrorNote) String() string {
 func (*MirrorNote) ProtoMessage() {}
 
 func (x *MirrorNote) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14529,7 +14761,7 @@ func (x *MirrorNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorNote.ProtoReflect.Descriptor instead.
 func (*MirrorNote) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{200}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *MirrorNote) GetTopic() string {
@@ -14564,7 +14796,7 @@ type MirrorSkipped struct {
 
 func (x *MirrorSkipped) Reset() {
 	*x = MirrorSkipped{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14576,7 +14808,7 @@ func (x *MirrorSkipped) String() string {
 func (*MirrorSkipped) ProtoMessage() {}
 
 func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14589,7 +14821,7 @@ func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSkipped.ProtoReflect.Descriptor instead.
 func (*MirrorSkipped) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{201}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *MirrorSkipped) GetTopic() string {
@@ -14624,7 +14856,7 @@ type PutMirror struct {
 
 func (x *PutMirror) Reset() {
 	*x = PutMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14636,7 +14868,7 @@ func (x *PutMirror) String() string {
 func (*PutMirror) ProtoMessage() {}
 
 func (x *PutMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14649,7 +14881,7 @@ func (x *PutMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutMirror.ProtoReflect.Descriptor instead.
 func (*PutMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{202}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *PutMirror) GetMirror() *Mirror {
@@ -14685,7 +14917,7 @@ type StopMirror struct {
 
 func (x *StopMirror) Reset() {
 	*x = StopMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14697,7 +14929,7 @@ func (x *StopMirror) String() string {
 func (*StopMirror) ProtoMessage() {}
 
 func (x *StopMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14710,7 +14942,7 @@ func (x *StopMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopMirror.ProtoReflect.Descriptor instead.
 func (*StopMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{203}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *StopMirror) GetName() string {
@@ -14750,7 +14982,7 @@ type CancelPromotion struct {
 
 func (x *CancelPromotion) Reset() {
 	*x = CancelPromotion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14762,7 +14994,7 @@ func (x *CancelPromotion) String() string {
 func (*CancelPromotion) ProtoMessage() {}
 
 func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14775,7 +15007,7 @@ func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelPromotion.ProtoReflect.Descriptor instead.
 func (*CancelPromotion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{204}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *CancelPromotion) GetName() string {
@@ -14797,7 +15029,7 @@ type EndPromotion struct {
 
 func (x *EndPromotion) Reset() {
 	*x = EndPromotion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14809,7 +15041,7 @@ func (x *EndPromotion) String() string {
 func (*EndPromotion) ProtoMessage() {}
 
 func (x *EndPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14822,7 +15054,7 @@ func (x *EndPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndPromotion.ProtoReflect.Descriptor instead.
 func (*EndPromotion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{205}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *EndPromotion) GetName() string {
@@ -14863,7 +15095,7 @@ type EndSchemaImport struct {
 
 func (x *EndSchemaImport) Reset() {
 	*x = EndSchemaImport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14875,7 +15107,7 @@ func (x *EndSchemaImport) String() string {
 func (*EndSchemaImport) ProtoMessage() {}
 
 func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14888,7 +15120,7 @@ func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndSchemaImport.ProtoReflect.Descriptor instead.
 func (*EndSchemaImport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{206}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *EndSchemaImport) GetName() string {
@@ -14919,7 +15151,7 @@ type Cutover struct {
 
 func (x *Cutover) Reset() {
 	*x = Cutover{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14931,7 +15163,7 @@ func (x *Cutover) String() string {
 func (*Cutover) ProtoMessage() {}
 
 func (x *Cutover) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14944,7 +15176,7 @@ func (x *Cutover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cutover.ProtoReflect.Descriptor instead.
 func (*Cutover) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{207}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *Cutover) GetPromoteByMs() int64 {
@@ -15000,7 +15232,7 @@ type MirrorRegistry struct {
 
 func (x *MirrorRegistry) Reset() {
 	*x = MirrorRegistry{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15012,7 +15244,7 @@ func (x *MirrorRegistry) String() string {
 func (*MirrorRegistry) ProtoMessage() {}
 
 func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15025,7 +15257,7 @@ func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorRegistry.ProtoReflect.Descriptor instead.
 func (*MirrorRegistry) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{208}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *MirrorRegistry) GetUrl() string {
@@ -15073,7 +15305,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15085,7 +15317,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15098,7 +15330,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{209}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *Mirror) GetName() string {
@@ -15232,7 +15464,7 @@ type MirrorSource struct {
 
 func (x *MirrorSource) Reset() {
 	*x = MirrorSource{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15244,7 +15476,7 @@ func (x *MirrorSource) String() string {
 func (*MirrorSource) ProtoMessage() {}
 
 func (x *MirrorSource) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15257,7 +15489,7 @@ func (x *MirrorSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSource.ProtoReflect.Descriptor instead.
 func (*MirrorSource) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{210}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *MirrorSource) GetAddrs() []string {
@@ -15347,7 +15579,7 @@ type PauseMirror struct {
 
 func (x *PauseMirror) Reset() {
 	*x = PauseMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15359,7 +15591,7 @@ func (x *PauseMirror) String() string {
 func (*PauseMirror) ProtoMessage() {}
 
 func (x *PauseMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15372,7 +15604,7 @@ func (x *PauseMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseMirror.ProtoReflect.Descriptor instead.
 func (*PauseMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{211}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *PauseMirror) GetName() string {
@@ -15400,7 +15632,7 @@ type DeleteMirror struct {
 
 func (x *DeleteMirror) Reset() {
 	*x = DeleteMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15412,7 +15644,7 @@ func (x *DeleteMirror) String() string {
 func (*DeleteMirror) ProtoMessage() {}
 
 func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15425,7 +15657,7 @@ func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMirror.ProtoReflect.Descriptor instead.
 func (*DeleteMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{212}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *DeleteMirror) GetName() string {
@@ -15462,7 +15694,7 @@ type SyncMirror struct {
 
 func (x *SyncMirror) Reset() {
 	*x = SyncMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15474,7 +15706,7 @@ func (x *SyncMirror) String() string {
 func (*SyncMirror) ProtoMessage() {}
 
 func (x *SyncMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15487,7 +15719,7 @@ func (x *SyncMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirror.ProtoReflect.Descriptor instead.
 func (*SyncMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{213}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *SyncMirror) GetName() string {
@@ -15540,7 +15772,7 @@ type SourceTopic struct {
 
 func (x *SourceTopic) Reset() {
 	*x = SourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15552,7 +15784,7 @@ func (x *SourceTopic) String() string {
 func (*SourceTopic) ProtoMessage() {}
 
 func (x *SourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15565,7 +15797,7 @@ func (x *SourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceTopic.ProtoReflect.Descriptor instead.
 func (*SourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{214}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *SourceTopic) GetId() []byte {
@@ -15631,7 +15863,7 @@ type NewSourceTopic struct {
 
 func (x *NewSourceTopic) Reset() {
 	*x = NewSourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15643,7 +15875,7 @@ func (x *NewSourceTopic) String() string {
 func (*NewSourceTopic) ProtoMessage() {}
 
 func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15656,7 +15888,7 @@ func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSourceTopic.ProtoReflect.Descriptor instead.
 func (*NewSourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{215}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *NewSourceTopic) GetName() string {
@@ -15711,7 +15943,7 @@ type ReportTierStore struct {
 
 func (x *ReportTierStore) Reset() {
 	*x = ReportTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15723,7 +15955,7 @@ func (x *ReportTierStore) String() string {
 func (*ReportTierStore) ProtoMessage() {}
 
 func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15736,7 +15968,7 @@ func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTierStore.ProtoReflect.Descriptor instead.
 func (*ReportTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{216}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *ReportTierStore) GetBroker() int32 {
@@ -15764,7 +15996,7 @@ type RecordCommits struct {
 
 func (x *RecordCommits) Reset() {
 	*x = RecordCommits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15776,7 +16008,7 @@ func (x *RecordCommits) String() string {
 func (*RecordCommits) ProtoMessage() {}
 
 func (x *RecordCommits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15789,7 +16021,7 @@ func (x *RecordCommits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordCommits.ProtoReflect.Descriptor instead.
 func (*RecordCommits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{217}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *RecordCommits) GetTopic() []byte {
@@ -15828,7 +16060,7 @@ type ClaimTierStore struct {
 
 func (x *ClaimTierStore) Reset() {
 	*x = ClaimTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15840,7 +16072,7 @@ func (x *ClaimTierStore) String() string {
 func (*ClaimTierStore) ProtoMessage() {}
 
 func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15853,7 +16085,7 @@ func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimTierStore.ProtoReflect.Descriptor instead.
 func (*ClaimTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{218}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *ClaimTierStore) GetBroker() int32 {
@@ -15918,7 +16150,7 @@ type UpdateTier struct {
 
 func (x *UpdateTier) Reset() {
 	*x = UpdateTier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15930,7 +16162,7 @@ func (x *UpdateTier) String() string {
 func (*UpdateTier) ProtoMessage() {}
 
 func (x *UpdateTier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15943,7 +16175,7 @@ func (x *UpdateTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateTier.ProtoReflect.Descriptor instead.
 func (*UpdateTier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{219}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{223}
 }
 
 func (x *UpdateTier) GetShard() *ShardID {
@@ -15990,7 +16222,7 @@ type FinishTierDeletion struct {
 
 func (x *FinishTierDeletion) Reset() {
 	*x = FinishTierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16002,7 +16234,7 @@ func (x *FinishTierDeletion) String() string {
 func (*FinishTierDeletion) ProtoMessage() {}
 
 func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16015,7 +16247,7 @@ func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishTierDeletion.ProtoReflect.Descriptor instead.
 func (*FinishTierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{220}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *FinishTierDeletion) GetTierDeletion() *TierDeletion {
@@ -16046,7 +16278,7 @@ type Tier struct {
 
 func (x *Tier) Reset() {
 	*x = Tier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16058,7 +16290,7 @@ func (x *Tier) String() string {
 func (*Tier) ProtoMessage() {}
 
 func (x *Tier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16071,7 +16303,7 @@ func (x *Tier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tier.ProtoReflect.Descriptor instead.
 func (*Tier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{221}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *Tier) GetGeneration() uint64 {
@@ -16175,7 +16407,7 @@ type EpochStart struct {
 
 func (x *EpochStart) Reset() {
 	*x = EpochStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16187,7 +16419,7 @@ func (x *EpochStart) String() string {
 func (*EpochStart) ProtoMessage() {}
 
 func (x *EpochStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16200,7 +16432,7 @@ func (x *EpochStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochStart.ProtoReflect.Descriptor instead.
 func (*EpochStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{222}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *EpochStart) GetEpoch() int32 {
@@ -16227,7 +16459,7 @@ type TakeoverStart struct {
 
 func (x *TakeoverStart) Reset() {
 	*x = TakeoverStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16239,7 +16471,7 @@ func (x *TakeoverStart) String() string {
 func (*TakeoverStart) ProtoMessage() {}
 
 func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16252,7 +16484,7 @@ func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeoverStart.ProtoReflect.Descriptor instead.
 func (*TakeoverStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{223}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *TakeoverStart) GetTakeover() uint32 {
@@ -16280,7 +16512,7 @@ type TierStore struct {
 
 func (x *TierStore) Reset() {
 	*x = TierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16292,7 +16524,7 @@ func (x *TierStore) String() string {
 func (*TierStore) ProtoMessage() {}
 
 func (x *TierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16305,7 +16537,7 @@ func (x *TierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStore.ProtoReflect.Descriptor instead.
 func (*TierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{224}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *TierStore) GetId() string {
@@ -16342,7 +16574,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16354,7 +16586,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16367,7 +16599,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{225}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *Claim) GetTakeover() uint32 {
@@ -16415,7 +16647,7 @@ type TierDeletion struct {
 
 func (x *TierDeletion) Reset() {
 	*x = TierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16427,7 +16659,7 @@ func (x *TierDeletion) String() string {
 func (*TierDeletion) ProtoMessage() {}
 
 func (x *TierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16440,7 +16672,7 @@ func (x *TierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierDeletion.ProtoReflect.Descriptor instead.
 func (*TierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{226}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *TierDeletion) GetTopic() []byte {
@@ -16475,7 +16707,7 @@ type ReportMirroredShard struct {
 
 func (x *ReportMirroredShard) Reset() {
 	*x = ReportMirroredShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16487,7 +16719,7 @@ func (x *ReportMirroredShard) String() string {
 func (*ReportMirroredShard) ProtoMessage() {}
 
 func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16500,7 +16732,7 @@ func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirroredShard.ProtoReflect.Descriptor instead.
 func (*ReportMirroredShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{227}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *ReportMirroredShard) GetBroker() int32 {
@@ -16583,7 +16815,7 @@ type AbortedTransaction struct {
 
 func (x *AbortedTransaction) Reset() {
 	*x = AbortedTransaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16595,7 +16827,7 @@ func (x *AbortedTransaction) String() string {
 func (*AbortedTransaction) ProtoMessage() {}
 
 func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16608,7 +16840,7 @@ func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortedTransaction.ProtoReflect.Descriptor instead.
 func (*AbortedTransaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{228}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *AbortedTransaction) GetProducerId() int64 {
@@ -16635,7 +16867,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16647,7 +16879,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16660,7 +16892,7 @@ func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishRequest_Body.ProtoReflect.Descriptor instead.
 func (*PublishRequest_Body) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{46, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50, 0}
 }
 
 func (x *PublishRequest_Body) GetBatches() [][]byte {
@@ -16687,7 +16919,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16699,7 +16931,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16712,7 +16944,7 @@ func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishResults_Result.ProtoReflect.Descriptor instead.
 func (*PublishResults_Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{47, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51, 0}
 }
 
 func (x *PublishResults_Result) GetErr() *Error {
@@ -16746,7 +16978,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16758,7 +16990,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16771,7 +17003,7 @@ func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheRequest_Call.ProtoReflect.Descriptor instead.
 func (*CacheRequest_Call) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52, 0}
 }
 
 func (x *CacheRequest_Call) GetOp() uint32 {
@@ -16847,7 +17079,7 @@ type CacheRequest_CallWithSteps struct {
 
 func (x *CacheRequest_CallWithSteps) Reset() {
 	*x = CacheRequest_CallWithSteps{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16859,7 +17091,7 @@ func (x *CacheRequest_CallWithSteps) String() string {
 func (*CacheRequest_CallWithSteps) ProtoMessage() {}
 
 func (x *CacheRequest_CallWithSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16872,7 +17104,7 @@ func (x *CacheRequest_CallWithSteps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheRequest_CallWithSteps.ProtoReflect.Descriptor instead.
 func (*CacheRequest_CallWithSteps) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52, 1}
 }
 
 func (x *CacheRequest_CallWithSteps) GetCall() *CacheRequest_Call {
@@ -16900,7 +17132,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16912,7 +17144,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16925,7 +17157,7 @@ func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheRequest_Body.ProtoReflect.Descriptor instead.
 func (*CacheRequest_Body) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48, 2}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52, 2}
 }
 
 func (x *CacheRequest_Body) GetNamespace() string {
@@ -16967,7 +17199,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16979,7 +17211,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16992,7 +17224,7 @@ func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheOutcomes_Result.ProtoReflect.Descriptor instead.
 func (*CacheOutcomes_Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{49, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53, 0}
 }
 
 func (x *CacheOutcomes_Result) GetApplied() bool {
@@ -17077,7 +17309,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17089,7 +17321,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17102,7 +17334,7 @@ func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheOutcomes_Outcome.ProtoReflect.Descriptor instead.
 func (*CacheOutcomes_Outcome) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{49, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53, 1}
 }
 
 func (x *CacheOutcomes_Outcome) GetDone() bool {
@@ -17143,7 +17375,7 @@ type HTTPRequest_RecordID struct {
 
 func (x *HTTPRequest_RecordID) Reset() {
 	*x = HTTPRequest_RecordID{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17155,7 +17387,7 @@ func (x *HTTPRequest_RecordID) String() string {
 func (*HTTPRequest_RecordID) ProtoMessage() {}
 
 func (x *HTTPRequest_RecordID) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17168,7 +17400,7 @@ func (x *HTTPRequest_RecordID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPRequest_RecordID.ProtoReflect.Descriptor instead.
 func (*HTTPRequest_RecordID) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54, 0}
 }
 
 func (x *HTTPRequest_RecordID) GetHash() int64 {
@@ -17196,7 +17428,7 @@ type HTTPRequest_Delivery struct {
 
 func (x *HTTPRequest_Delivery) Reset() {
 	*x = HTTPRequest_Delivery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17208,7 +17440,7 @@ func (x *HTTPRequest_Delivery) String() string {
 func (*HTTPRequest_Delivery) ProtoMessage() {}
 
 func (x *HTTPRequest_Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17221,7 +17453,7 @@ func (x *HTTPRequest_Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPRequest_Delivery.ProtoReflect.Descriptor instead.
 func (*HTTPRequest_Delivery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54, 1}
 }
 
 func (x *HTTPRequest_Delivery) GetOffset() int64 {
@@ -17277,7 +17509,7 @@ type HTTPRequest_Operation struct {
 
 func (x *HTTPRequest_Operation) Reset() {
 	*x = HTTPRequest_Operation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17289,7 +17521,7 @@ func (x *HTTPRequest_Operation) String() string {
 func (*HTTPRequest_Operation) ProtoMessage() {}
 
 func (x *HTTPRequest_Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17302,7 +17534,7 @@ func (x *HTTPRequest_Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPRequest_Operation.ProtoReflect.Descriptor instead.
 func (*HTTPRequest_Operation) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50, 2}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54, 2}
 }
 
 func (x *HTTPRequest_Operation) GetKind() uint32 {
@@ -17485,7 +17717,7 @@ type HTTPResult_RecordOutcome struct {
 
 func (x *HTTPResult_RecordOutcome) Reset() {
 	*x = HTTPResult_RecordOutcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17497,7 +17729,7 @@ func (x *HTTPResult_RecordOutcome) String() string {
 func (*HTTPResult_RecordOutcome) ProtoMessage() {}
 
 func (x *HTTPResult_RecordOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17510,7 +17742,7 @@ func (x *HTTPResult_RecordOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPResult_RecordOutcome.ProtoReflect.Descriptor instead.
 func (*HTTPResult_RecordOutcome) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55, 0}
 }
 
 func (x *HTTPResult_RecordOutcome) GetErr() *Error {
@@ -17550,7 +17782,7 @@ type HTTPResult_Outcome struct {
 
 func (x *HTTPResult_Outcome) Reset() {
 	*x = HTTPResult_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17562,7 +17794,7 @@ func (x *HTTPResult_Outcome) String() string {
 func (*HTTPResult_Outcome) ProtoMessage() {}
 
 func (x *HTTPResult_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17575,7 +17807,7 @@ func (x *HTTPResult_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPResult_Outcome.ProtoReflect.Descriptor instead.
 func (*HTTPResult_Outcome) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55, 1}
 }
 
 func (x *HTTPResult_Outcome) GetErr() *Error {
@@ -17595,7 +17827,7 @@ type ActionQuery_Position struct {
 
 func (x *ActionQuery_Position) Reset() {
 	*x = ActionQuery_Position{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17607,7 +17839,7 @@ func (x *ActionQuery_Position) String() string {
 func (*ActionQuery_Position) ProtoMessage() {}
 
 func (x *ActionQuery_Position) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17620,7 +17852,7 @@ func (x *ActionQuery_Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActionQuery_Position.ProtoReflect.Descriptor instead.
 func (*ActionQuery_Position) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56, 0}
 }
 
 func (x *ActionQuery_Position) GetKind() string {
@@ -17647,7 +17879,7 @@ type ActionState_RecordCount struct {
 
 func (x *ActionState_RecordCount) Reset() {
 	*x = ActionState_RecordCount{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17659,7 +17891,7 @@ func (x *ActionState_RecordCount) String() string {
 func (*ActionState_RecordCount) ProtoMessage() {}
 
 func (x *ActionState_RecordCount) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17672,7 +17904,7 @@ func (x *ActionState_RecordCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActionState_RecordCount.ProtoReflect.Descriptor instead.
 func (*ActionState_RecordCount) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57, 0}
 }
 
 func (x *ActionState_RecordCount) GetCount() int64 {
@@ -17706,7 +17938,7 @@ type ActionState_Queue struct {
 
 func (x *ActionState_Queue) Reset() {
 	*x = ActionState_Queue{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17718,7 +17950,7 @@ func (x *ActionState_Queue) String() string {
 func (*ActionState_Queue) ProtoMessage() {}
 
 func (x *ActionState_Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17731,7 +17963,7 @@ func (x *ActionState_Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActionState_Queue.ProtoReflect.Descriptor instead.
 func (*ActionState_Queue) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57, 1}
 }
 
 func (x *ActionState_Queue) GetGroup() string {
@@ -17809,7 +18041,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17821,7 +18053,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17834,7 +18066,7 @@ func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleasedItems_Item.ProtoReflect.Descriptor instead.
 func (*ReleasedItems_Item) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60, 0}
 }
 
 func (x *ReleasedItems_Item) GetKind() string {
@@ -17876,7 +18108,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17888,7 +18120,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17901,7 +18133,7 @@ func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment_Key.ProtoReflect.Descriptor instead.
 func (*Enlistment_Key) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61, 0}
 }
 
 func (x *Enlistment_Key) GetTenant() string {
@@ -17935,7 +18167,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17947,7 +18179,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17960,7 +18192,7 @@ func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment_Producer.ProtoReflect.Descriptor instead.
 func (*Enlistment_Producer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61, 1}
 }
 
 func (x *Enlistment_Producer) GetId() int64 {
@@ -17992,7 +18224,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18004,7 +18236,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18017,7 +18249,7 @@ func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest_Marker.ProtoReflect.Descriptor instead.
 func (*MarkerRequest_Marker) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63, 0}
 }
 
 func (x *MarkerRequest_Marker) GetProducerId() int64 {
@@ -18079,7 +18311,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[257]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18091,7 +18323,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[257]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18104,7 +18336,7 @@ func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest_Target.ProtoReflect.Descriptor instead.
 func (*MarkerRequest_Target) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63, 1}
 }
 
 func (x *MarkerRequest_Target) GetShard() *ShardID {
@@ -18135,7 +18367,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18147,7 +18379,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18160,7 +18392,7 @@ func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveRequest_Transaction.ProtoReflect.Descriptor instead.
 func (*ResolveRequest_Transaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65, 0}
 }
 
 func (x *ResolveRequest_Transaction) GetShard() *ShardID {
@@ -18218,7 +18450,7 @@ type ScheduleDefinition_Timing struct {
 
 func (x *ScheduleDefinition_Timing) Reset() {
 	*x = ScheduleDefinition_Timing{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18230,7 +18462,7 @@ func (x *ScheduleDefinition_Timing) String() string {
 func (*ScheduleDefinition_Timing) ProtoMessage() {}
 
 func (x *ScheduleDefinition_Timing) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18243,7 +18475,7 @@ func (x *ScheduleDefinition_Timing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleDefinition_Timing.ProtoReflect.Descriptor instead.
 func (*ScheduleDefinition_Timing) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73, 0}
 }
 
 func (x *ScheduleDefinition_Timing) GetHasAt() bool {
@@ -18291,7 +18523,7 @@ type ScheduleDefinition_Header struct {
 
 func (x *ScheduleDefinition_Header) Reset() {
 	*x = ScheduleDefinition_Header{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18303,7 +18535,7 @@ func (x *ScheduleDefinition_Header) String() string {
 func (*ScheduleDefinition_Header) ProtoMessage() {}
 
 func (x *ScheduleDefinition_Header) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18316,7 +18548,7 @@ func (x *ScheduleDefinition_Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleDefinition_Header.ProtoReflect.Descriptor instead.
 func (*ScheduleDefinition_Header) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73, 1}
 }
 
 func (x *ScheduleDefinition_Header) GetKey() []byte {
@@ -18343,7 +18575,7 @@ type LagResponse_Point struct {
 
 func (x *LagResponse_Point) Reset() {
 	*x = LagResponse_Point{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[262]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18355,7 +18587,7 @@ func (x *LagResponse_Point) String() string {
 func (*LagResponse_Point) ProtoMessage() {}
 
 func (x *LagResponse_Point) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[262]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18368,7 +18600,7 @@ func (x *LagResponse_Point) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagResponse_Point.ProtoReflect.Descriptor instead.
 func (*LagResponse_Point) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89, 0}
 }
 
 func (x *LagResponse_Point) GetRecords() int64 {
@@ -18395,7 +18627,7 @@ type LagResponse_Series struct {
 
 func (x *LagResponse_Series) Reset() {
 	*x = LagResponse_Series{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[263]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18407,7 +18639,7 @@ func (x *LagResponse_Series) String() string {
 func (*LagResponse_Series) ProtoMessage() {}
 
 func (x *LagResponse_Series) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[263]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18420,7 +18652,7 @@ func (x *LagResponse_Series) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagResponse_Series.ProtoReflect.Descriptor instead.
 func (*LagResponse_Series) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89, 1}
 }
 
 func (x *LagResponse_Series) GetTopic() []byte {
@@ -18447,7 +18679,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[264]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18459,7 +18691,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[264]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18472,7 +18704,7 @@ func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity_Bucket.ProtoReflect.Descriptor instead.
 func (*NodeActivity_Bucket) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90, 0}
 }
 
 func (x *NodeActivity_Bucket) GetSeconds() float64 {
@@ -18501,7 +18733,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[265]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18513,7 +18745,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[265]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18526,7 +18758,7 @@ func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal_Guard.ProtoReflect.Descriptor instead.
 func (*Proposal_Guard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96, 0}
 }
 
 func (x *Proposal_Guard) GetTenant() string {
@@ -18643,7 +18875,20 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\";\n" +
 	"\rRelayResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\x03R\x06status\x12\x12\n" +
-	"\x04body\x18\x02 \x01(\fR\x04body\"\xfc\x01\n" +
+	"\x04body\x18\x02 \x01(\fR\x04body\"|\n" +
+	"\vSchemaCheck\x12\x17\n" +
+	"\x06tenant\x18\xac\x02 \x01(\tR\x06tenant\x12!\n" +
+	"\vincarnation\x18\xad\x02 \x01(\x04R\vincarnation\x121\n" +
+	"\aqueries\x18\xae\x02 \x03(\v2\x16.felix.rpc.SchemaQueryR\aqueries\"l\n" +
+	"\vSchemaQuery\x12\x19\n" +
+	"\asubject\x18\xac\x02 \x01(\tR\asubject\x12\x1c\n" +
+	"\tis_prefix\x18\xad\x02 \x01(\bR\bisPrefix\x12\x0f\n" +
+	"\x02id\x18\xae\x02 \x01(\x05R\x02id\x12\x13\n" +
+	"\x04guid\x18\xaf\x02 \x01(\tR\x04guid\"5\n" +
+	"\x12SchemaCheckResults\x12\x1f\n" +
+	"\n" +
+	"registered\x18\xac\x02 \x03(\bR\n" +
+	"registered\"\xfc\x01\n" +
 	"\rSchemaRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12;\n" +
 	"\n" +
@@ -18760,7 +19005,13 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\aproblem\x18\x04 \x01(\tR\aproblem\x12\x19\n" +
 	"\amissing\x18\xc8\x01 \x01(\bR\amissing\x12#\n" +
 	"\funrepairable\x18\xc9\x01 \x01(\bR\funrepairable\x12\x1c\n" +
-	"\tlast_copy\x18\xca\x01 \x01(\tR\blastCopy\"\xb2\x02\n" +
+	"\tlast_copy\x18\xca\x01 \x01(\tR\blastCopy\"t\n" +
+	"\x16SchemaRejectionSummary\x12\x15\n" +
+	"\x05count\x18\xac\x02 \x01(\x03R\x05count\x12!\n" +
+	"\flast_unix_ms\x18\xad\x02 \x01(\x03R\n" +
+	"lastUnixMs\x12 \n" +
+	"\vlast_reason\x18\xae\x02 \x01(\tR\n" +
+	"lastReason\"\xb2\x02\n" +
 	"\n" +
 	"UsageTotal\x126\n" +
 	"\x05usage\x18\x01 \x03(\v2 .felix.rpc.UsageTotal.UsageEntryR\x05usage\x12\x18\n" +
@@ -20127,9 +20378,10 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\bPostgres\x12*\n" +
 	"\x04Ping\x12\x10.felix.rpc.Empty\x1a\x10.felix.rpc.Empty2A\n" +
 	"\x03API\x12:\n" +
-	"\x05Relay\x12\x17.felix.rpc.RelayRequest\x1a\x18.felix.rpc.RelayResponse2H\n" +
+	"\x05Relay\x12\x17.felix.rpc.RelayRequest\x1a\x18.felix.rpc.RelayResponse2\x88\x01\n" +
 	"\aSchemas\x12=\n" +
-	"\aExecute\x12\x18.felix.rpc.SchemaRequest\x1a\x18.felix.rpc.RelayResponse2\xac\x03\n" +
+	"\aExecute\x12\x18.felix.rpc.SchemaRequest\x1a\x18.felix.rpc.RelayResponse\x12>\n" +
+	"\x05Check\x12\x16.felix.rpc.SchemaCheck\x1a\x1d.felix.rpc.SchemaCheckResults2\xac\x03\n" +
 	"\x06Health\x121\n" +
 	"\x06Report\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.NodeReport\x12;\n" +
 	"\bAccounts\x12\x17.felix.rpc.AccountQuery\x1a\x16.felix.rpc.AccountList\x123\n" +
@@ -20137,12 +20389,13 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\tCheckTier\x12\x1b.felix.rpc.TierCheckRequest\x1a\x14.felix.rpc.TierCheck\x12C\n" +
 	"\x0eAcceptTierLoss\x12\x1b.felix.rpc.TierCheckRequest\x1a\x14.felix.rpc.TierCheck\x12G\n" +
 	"\fTakeOverTier\x12\x1e.felix.rpc.TierTakeoverRequest\x1a\x17.felix.rpc.TierTakeover\x12/\n" +
-	"\x04Disk\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.DiskReport2\xaf\x01\n" +
+	"\x04Disk\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.DiskReport2\xf8\x01\n" +
 	"\x06Broker\x123\n" +
 	"\x05Usage\x12\x12.felix.rpc.Strings\x1a\x16.felix.rpc.UsageReport\x123\n" +
 	"\bSetUsage\x12\x15.felix.rpc.UsageTotal\x1a\x10.felix.rpc.Empty\x12;\n" +
 	"\n" +
-	"Watermarks\x12\x13.felix.rpc.TopicIDs\x1a\x18.felix.rpc.WatermarkList2J\n" +
+	"Watermarks\x12\x13.felix.rpc.TopicIDs\x1a\x18.felix.rpc.WatermarkList\x12G\n" +
+	"\x10SchemaRejections\x12\x10.felix.rpc.Bytes\x1a!.felix.rpc.SchemaRejectionSummary2J\n" +
 	"\aStreams\x12?\n" +
 	"\aPublish\x12\x19.felix.rpc.PublishRequest\x1a\x19.felix.rpc.PublishResults2F\n" +
 	"\x06Caches\x12<\n" +
@@ -20212,7 +20465,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 265)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 269)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -20237,634 +20490,643 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*JoinResponse)(nil),               // 20: felix.rpc.JoinResponse
 	(*RelayRequest)(nil),               // 21: felix.rpc.RelayRequest
 	(*RelayResponse)(nil),              // 22: felix.rpc.RelayResponse
-	(*SchemaRequest)(nil),              // 23: felix.rpc.SchemaRequest
-	(*SchemaClient)(nil),               // 24: felix.rpc.SchemaClient
-	(*DiskReport)(nil),                 // 25: felix.rpc.DiskReport
-	(*ReplicaSize)(nil),                // 26: felix.rpc.ReplicaSize
-	(*AccountQuery)(nil),               // 27: felix.rpc.AccountQuery
-	(*AccountList)(nil),                // 28: felix.rpc.AccountList
-	(*Account)(nil),                    // 29: felix.rpc.Account
-	(*NodeReport)(nil),                 // 30: felix.rpc.NodeReport
-	(*LogExtent)(nil),                  // 31: felix.rpc.LogExtent
-	(*TierReport)(nil),                 // 32: felix.rpc.TierReport
-	(*TierCheckRequest)(nil),           // 33: felix.rpc.TierCheckRequest
-	(*OffsetRange)(nil),                // 34: felix.rpc.OffsetRange
-	(*TierTakeoverRequest)(nil),        // 35: felix.rpc.TierTakeoverRequest
-	(*TierTakeover)(nil),               // 36: felix.rpc.TierTakeover
-	(*TierCheck)(nil),                  // 37: felix.rpc.TierCheck
-	(*ReplicaReport)(nil),              // 38: felix.rpc.ReplicaReport
-	(*UsageTotal)(nil),                 // 39: felix.rpc.UsageTotal
-	(*UsageReport)(nil),                // 40: felix.rpc.UsageReport
-	(*TenantUsage)(nil),                // 41: felix.rpc.TenantUsage
-	(*Usage)(nil),                      // 42: felix.rpc.Usage
-	(*WatermarkList)(nil),              // 43: felix.rpc.WatermarkList
-	(*Watermark)(nil),                  // 44: felix.rpc.Watermark
-	(*Route)(nil),                      // 45: felix.rpc.Route
-	(*PublishRequest)(nil),             // 46: felix.rpc.PublishRequest
-	(*PublishResults)(nil),             // 47: felix.rpc.PublishResults
-	(*CacheRequest)(nil),               // 48: felix.rpc.CacheRequest
-	(*CacheOutcomes)(nil),              // 49: felix.rpc.CacheOutcomes
-	(*HTTPRequest)(nil),                // 50: felix.rpc.HTTPRequest
-	(*HTTPResult)(nil),                 // 51: felix.rpc.HTTPResult
-	(*ActionQuery)(nil),                // 52: felix.rpc.ActionQuery
-	(*ActionState)(nil),                // 53: felix.rpc.ActionState
-	(*ActionChange)(nil),               // 54: felix.rpc.ActionChange
-	(*ReleaseRequest)(nil),             // 55: felix.rpc.ReleaseRequest
-	(*ReleasedItems)(nil),              // 56: felix.rpc.ReleasedItems
-	(*Enlistment)(nil),                 // 57: felix.rpc.Enlistment
-	(*Enlisted)(nil),                   // 58: felix.rpc.Enlisted
-	(*MarkerRequest)(nil),              // 59: felix.rpc.MarkerRequest
-	(*MarkerResults)(nil),              // 60: felix.rpc.MarkerResults
-	(*ResolveRequest)(nil),             // 61: felix.rpc.ResolveRequest
-	(*QueueCheckpoint)(nil),            // 62: felix.rpc.QueueCheckpoint
-	(*QueuePageQuery)(nil),             // 63: felix.rpc.QueuePageQuery
-	(*QueuePage)(nil),                  // 64: felix.rpc.QueuePage
-	(*QueuePageUpdate)(nil),            // 65: felix.rpc.QueuePageUpdate
-	(*QueuePageResult)(nil),            // 66: felix.rpc.QueuePageResult
-	(*ScheduleCheckpoint)(nil),         // 67: felix.rpc.ScheduleCheckpoint
-	(*SchedulePageUpdate)(nil),         // 68: felix.rpc.SchedulePageUpdate
-	(*ScheduleDefinition)(nil),         // 69: felix.rpc.ScheduleDefinition
-	(*ShareSubscriptionQuery)(nil),     // 70: felix.rpc.ShareSubscriptionQuery
-	(*ShareSubscription)(nil),          // 71: felix.rpc.ShareSubscription
-	(*WorkerLockRequest)(nil),          // 72: felix.rpc.WorkerLockRequest
-	(*WorkerLockResponse)(nil),         // 73: felix.rpc.WorkerLockResponse
-	(*QueueRef)(nil),                   // 74: felix.rpc.QueueRef
-	(*QueueSeek)(nil),                  // 75: felix.rpc.QueueSeek
-	(*QueueGroups)(nil),                // 76: felix.rpc.QueueGroups
-	(*QueueInfo)(nil),                  // 77: felix.rpc.QueueInfo
-	(*DeadLetter)(nil),                 // 78: felix.rpc.DeadLetter
-	(*DeadLetterList)(nil),             // 79: felix.rpc.DeadLetterList
-	(*DeadLetterCopy)(nil),             // 80: felix.rpc.DeadLetterCopy
-	(*DeadLetterQuery)(nil),            // 81: felix.rpc.DeadLetterQuery
-	(*BackupRead)(nil),                 // 82: felix.rpc.BackupRead
-	(*BackupCut)(nil),                  // 83: felix.rpc.BackupCut
-	(*LagRequest)(nil),                 // 84: felix.rpc.LagRequest
-	(*LagResponse)(nil),                // 85: felix.rpc.LagResponse
-	(*NodeActivity)(nil),               // 86: felix.rpc.NodeActivity
-	(*FeedRequest)(nil),                // 87: felix.rpc.FeedRequest
-	(*FeedResponse)(nil),               // 88: felix.rpc.FeedResponse
-	(*MemberList)(nil),                 // 89: felix.rpc.MemberList
-	(*Member)(nil),                     // 90: felix.rpc.Member
-	(*Leadership)(nil),                 // 91: felix.rpc.Leadership
-	(*Proposal)(nil),                   // 92: felix.rpc.Proposal
-	(*ClientCredential)(nil),           // 93: felix.rpc.ClientCredential
-	(*Command)(nil),                    // 94: felix.rpc.Command
-	(*AbandonShard)(nil),               // 95: felix.rpc.AbandonShard
-	(*ActivateSigningKey)(nil),         // 96: felix.rpc.ActivateSigningKey
-	(*AllocateProducerIDs)(nil),        // 97: felix.rpc.AllocateProducerIDs
-	(*AlterCredentials)(nil),           // 98: felix.rpc.AlterCredentials
-	(*AlterPartitions)(nil),            // 99: felix.rpc.AlterPartitions
-	(*ChangeACLs)(nil),                 // 100: felix.rpc.ChangeACLs
-	(*CreateLogin)(nil),                // 101: felix.rpc.CreateLogin
-	(*CreateNamespace)(nil),            // 102: felix.rpc.CreateNamespace
-	(*CreatePartitions)(nil),           // 103: felix.rpc.CreatePartitions
-	(*CreateResources)(nil),            // 104: felix.rpc.CreateResources
-	(*CreateStreams)(nil),              // 105: felix.rpc.CreateStreams
-	(*CreateTenant)(nil),               // 106: felix.rpc.CreateTenant
-	(*CreateTopics)(nil),               // 107: felix.rpc.CreateTopics
-	(*CreateUser)(nil),                 // 108: felix.rpc.CreateUser
-	(*DeleteCache)(nil),                // 109: felix.rpc.DeleteCache
-	(*DeleteGrouping)(nil),             // 110: felix.rpc.DeleteGrouping
-	(*DeleteIssuer)(nil),               // 111: felix.rpc.DeleteIssuer
-	(*DeleteNamespace)(nil),            // 112: felix.rpc.DeleteNamespace
-	(*DeletePolicy)(nil),               // 113: felix.rpc.DeletePolicy
-	(*DeleteTenant)(nil),               // 114: felix.rpc.DeleteTenant
-	(*DeleteTopics)(nil),               // 115: felix.rpc.DeleteTopics
-	(*DeleteUser)(nil),                 // 116: felix.rpc.DeleteUser
-	(*DrainNode)(nil),                  // 117: felix.rpc.DrainNode
-	(*FinalizeFeature)(nil),            // 118: felix.rpc.FinalizeFeature
-	(*FinalizeMetadataVersion)(nil),    // 119: felix.rpc.FinalizeMetadataVersion
-	(*InitializeTenant)(nil),           // 120: felix.rpc.InitializeTenant
-	(*MoveShards)(nil),                 // 121: felix.rpc.MoveShards
-	(*PausePlacement)(nil),             // 122: felix.rpc.PausePlacement
-	(*PlaceCache)(nil),                 // 123: felix.rpc.PlaceCache
-	(*PutGrouping)(nil),                // 124: felix.rpc.PutGrouping
-	(*PutIssuer)(nil),                  // 125: felix.rpc.PutIssuer
-	(*PutPolicy)(nil),                  // 126: felix.rpc.PutPolicy
-	(*PutSigningKey)(nil),              // 127: felix.rpc.PutSigningKey
-	(*ReassignPartitions)(nil),         // 128: felix.rpc.ReassignPartitions
-	(*RefreshLogin)(nil),               // 129: felix.rpc.RefreshLogin
-	(*RegisterNode)(nil),               // 130: felix.rpc.RegisterNode
-	(*RemoveNode)(nil),                 // 131: felix.rpc.RemoveNode
-	(*RevokeNode)(nil),                 // 132: felix.rpc.RevokeNode
-	(*ReportLostReplicas)(nil),         // 133: felix.rpc.ReportLostReplicas
-	(*ReportMissingLogs)(nil),          // 134: felix.rpc.ReportMissingLogs
-	(*MissingLog)(nil),                 // 135: felix.rpc.MissingLog
-	(*ReportLaterEpochs)(nil),          // 136: felix.rpc.ReportLaterEpochs
-	(*LaterEpoch)(nil),                 // 137: felix.rpc.LaterEpoch
-	(*RetireSigningKey)(nil),           // 138: felix.rpc.RetireSigningKey
-	(*RevokePrincipal)(nil),            // 139: felix.rpc.RevokePrincipal
-	(*SetClientQuotas)(nil),            // 140: felix.rpc.SetClientQuotas
-	(*SetGroupConfig)(nil),             // 141: felix.rpc.SetGroupConfig
-	(*DeadLetterGrant)(nil),            // 142: felix.rpc.DeadLetterGrant
-	(*SetNodeSettings)(nil),            // 143: felix.rpc.SetNodeSettings
-	(*SetQuota)(nil),                   // 144: felix.rpc.SetQuota
-	(*SetTopicConfigs)(nil),            // 145: felix.rpc.SetTopicConfigs
-	(*SetTopicDefaults)(nil),           // 146: felix.rpc.SetTopicDefaults
-	(*StartRebalance)(nil),             // 147: felix.rpc.StartRebalance
-	(*StopNode)(nil),                   // 148: felix.rpc.StopNode
-	(*ThrottleMoves)(nil),              // 149: felix.rpc.ThrottleMoves
-	(*ThrottleNode)(nil),               // 150: felix.rpc.ThrottleNode
-	(*UpdateCache)(nil),                // 151: felix.rpc.UpdateCache
-	(*UpdateStream)(nil),               // 152: felix.rpc.UpdateStream
-	(*Credential)(nil),                 // 153: felix.rpc.Credential
-	(*PartitionChange)(nil),            // 154: felix.rpc.PartitionChange
-	(*Login)(nil),                      // 155: felix.rpc.Login
-	(*NewPartitions)(nil),              // 156: felix.rpc.NewPartitions
-	(*NewStream)(nil),                  // 157: felix.rpc.NewStream
-	(*NewCache)(nil),                   // 158: felix.rpc.NewCache
-	(*NewSigningKey)(nil),              // 159: felix.rpc.NewSigningKey
-	(*NewTopic)(nil),                   // 160: felix.rpc.NewTopic
-	(*User)(nil),                       // 161: felix.rpc.User
-	(*Policy)(nil),                     // 162: felix.rpc.Policy
-	(*Grouping)(nil),                   // 163: felix.rpc.Grouping
-	(*TopicRef)(nil),                   // 164: felix.rpc.TopicRef
-	(*Issuer)(nil),                     // 165: felix.rpc.Issuer
-	(*ShardMove)(nil),                  // 166: felix.rpc.ShardMove
-	(*MoveLimits)(nil),                 // 167: felix.rpc.MoveLimits
-	(*Reassignment)(nil),               // 168: felix.rpc.Reassignment
-	(*Revocation)(nil),                 // 169: felix.rpc.Revocation
-	(*QuotaChange)(nil),                // 170: felix.rpc.QuotaChange
-	(*ConfigChange)(nil),               // 171: felix.rpc.ConfigChange
-	(*NodeSettings)(nil),               // 172: felix.rpc.NodeSettings
-	(*Scope)(nil),                      // 173: felix.rpc.Scope
-	(*TopicConfigChange)(nil),          // 174: felix.rpc.TopicConfigChange
-	(*Retention)(nil),                  // 175: felix.rpc.Retention
-	(*Result)(nil),                     // 176: felix.rpc.Result
-	(*QuotaEntity)(nil),                // 177: felix.rpc.QuotaEntity
-	(*RateChange)(nil),                 // 178: felix.rpc.RateChange
-	(*ItemResult)(nil),                 // 179: felix.rpc.ItemResult
-	(*Node)(nil),                       // 180: felix.rpc.Node
-	(*QuotaName)(nil),                  // 181: felix.rpc.QuotaName
-	(*Topic)(nil),                      // 182: felix.rpc.Topic
-	(*Cache)(nil),                      // 183: felix.rpc.Cache
-	(*Partition)(nil),                  // 184: felix.rpc.Partition
-	(*Transient)(nil),                  // 185: felix.rpc.Transient
-	(*Replacement)(nil),                // 186: felix.rpc.Replacement
-	(*MirrorReport)(nil),               // 187: felix.rpc.MirrorReport
-	(*WaitingGroup)(nil),               // 188: felix.rpc.WaitingGroup
-	(*CopiedGroup)(nil),                // 189: felix.rpc.CopiedGroup
-	(*CopyResult)(nil),                 // 190: felix.rpc.CopyResult
-	(*CopiedGroupsQuery)(nil),          // 191: felix.rpc.CopiedGroupsQuery
-	(*CopiedGroupList)(nil),            // 192: felix.rpc.CopiedGroupList
-	(*CopiedGroupTopics)(nil),          // 193: felix.rpc.CopiedGroupTopics
-	(*QueueFollowResult)(nil),          // 194: felix.rpc.QueueFollowResult
-	(*WrittenTopic)(nil),               // 195: felix.rpc.WrittenTopic
-	(*CopiedOffset)(nil),               // 196: felix.rpc.CopiedOffset
-	(*AppliedSnapshot)(nil),            // 197: felix.rpc.AppliedSnapshot
-	(*MirrorShardStatus)(nil),          // 198: felix.rpc.MirrorShardStatus
-	(*MirrorDiscovery)(nil),            // 199: felix.rpc.MirrorDiscovery
-	(*MirrorNote)(nil),                 // 200: felix.rpc.MirrorNote
-	(*MirrorSkipped)(nil),              // 201: felix.rpc.MirrorSkipped
-	(*PutMirror)(nil),                  // 202: felix.rpc.PutMirror
-	(*StopMirror)(nil),                 // 203: felix.rpc.StopMirror
-	(*CancelPromotion)(nil),            // 204: felix.rpc.CancelPromotion
-	(*EndPromotion)(nil),               // 205: felix.rpc.EndPromotion
-	(*EndSchemaImport)(nil),            // 206: felix.rpc.EndSchemaImport
-	(*Cutover)(nil),                    // 207: felix.rpc.Cutover
-	(*MirrorRegistry)(nil),             // 208: felix.rpc.MirrorRegistry
-	(*Mirror)(nil),                     // 209: felix.rpc.Mirror
-	(*MirrorSource)(nil),               // 210: felix.rpc.MirrorSource
-	(*PauseMirror)(nil),                // 211: felix.rpc.PauseMirror
-	(*DeleteMirror)(nil),               // 212: felix.rpc.DeleteMirror
-	(*SyncMirror)(nil),                 // 213: felix.rpc.SyncMirror
-	(*SourceTopic)(nil),                // 214: felix.rpc.SourceTopic
-	(*NewSourceTopic)(nil),             // 215: felix.rpc.NewSourceTopic
-	(*ReportTierStore)(nil),            // 216: felix.rpc.ReportTierStore
-	(*RecordCommits)(nil),              // 217: felix.rpc.RecordCommits
-	(*ClaimTierStore)(nil),             // 218: felix.rpc.ClaimTierStore
-	(*UpdateTier)(nil),                 // 219: felix.rpc.UpdateTier
-	(*FinishTierDeletion)(nil),         // 220: felix.rpc.FinishTierDeletion
-	(*Tier)(nil),                       // 221: felix.rpc.Tier
-	(*EpochStart)(nil),                 // 222: felix.rpc.EpochStart
-	(*TakeoverStart)(nil),              // 223: felix.rpc.TakeoverStart
-	(*TierStore)(nil),                  // 224: felix.rpc.TierStore
-	(*Claim)(nil),                      // 225: felix.rpc.Claim
-	(*TierDeletion)(nil),               // 226: felix.rpc.TierDeletion
-	(*ReportMirroredShard)(nil),        // 227: felix.rpc.ReportMirroredShard
-	(*AbortedTransaction)(nil),         // 228: felix.rpc.AbortedTransaction
-	nil,                                // 229: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 230: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 231: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 232: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 233: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 234: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 235: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 236: felix.rpc.CacheRequest.Call
-	(*CacheRequest_CallWithSteps)(nil), // 237: felix.rpc.CacheRequest.CallWithSteps
-	(*CacheRequest_Body)(nil),          // 238: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 239: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 240: felix.rpc.CacheOutcomes.Outcome
-	(*HTTPRequest_RecordID)(nil),       // 241: felix.rpc.HTTPRequest.RecordID
-	(*HTTPRequest_Delivery)(nil),       // 242: felix.rpc.HTTPRequest.Delivery
-	(*HTTPRequest_Operation)(nil),      // 243: felix.rpc.HTTPRequest.Operation
-	(*HTTPResult_RecordOutcome)(nil),   // 244: felix.rpc.HTTPResult.RecordOutcome
-	(*HTTPResult_Outcome)(nil),         // 245: felix.rpc.HTTPResult.Outcome
-	(*ActionQuery_Position)(nil),       // 246: felix.rpc.ActionQuery.Position
-	(*ActionState_RecordCount)(nil),    // 247: felix.rpc.ActionState.RecordCount
-	(*ActionState_Queue)(nil),          // 248: felix.rpc.ActionState.Queue
-	(*ReleasedItems_Item)(nil),         // 249: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 250: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 251: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 252: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 253: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 254: felix.rpc.ResolveRequest.Transaction
-	(*ScheduleDefinition_Timing)(nil),  // 255: felix.rpc.ScheduleDefinition.Timing
-	(*ScheduleDefinition_Header)(nil),  // 256: felix.rpc.ScheduleDefinition.Header
-	nil,                                // 257: felix.rpc.QueueGroups.GroupsEntry
-	(*LagResponse_Point)(nil),          // 258: felix.rpc.LagResponse.Point
-	(*LagResponse_Series)(nil),         // 259: felix.rpc.LagResponse.Series
-	(*NodeActivity_Bucket)(nil),        // 260: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 261: felix.rpc.Proposal.Guard
-	nil,                                // 262: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 263: felix.rpc.Topic.OverridesEntry
-	nil,                                // 264: felix.rpc.SourceTopic.ConfigsEntry
+	(*SchemaCheck)(nil),                // 23: felix.rpc.SchemaCheck
+	(*SchemaQuery)(nil),                // 24: felix.rpc.SchemaQuery
+	(*SchemaCheckResults)(nil),         // 25: felix.rpc.SchemaCheckResults
+	(*SchemaRequest)(nil),              // 26: felix.rpc.SchemaRequest
+	(*SchemaClient)(nil),               // 27: felix.rpc.SchemaClient
+	(*DiskReport)(nil),                 // 28: felix.rpc.DiskReport
+	(*ReplicaSize)(nil),                // 29: felix.rpc.ReplicaSize
+	(*AccountQuery)(nil),               // 30: felix.rpc.AccountQuery
+	(*AccountList)(nil),                // 31: felix.rpc.AccountList
+	(*Account)(nil),                    // 32: felix.rpc.Account
+	(*NodeReport)(nil),                 // 33: felix.rpc.NodeReport
+	(*LogExtent)(nil),                  // 34: felix.rpc.LogExtent
+	(*TierReport)(nil),                 // 35: felix.rpc.TierReport
+	(*TierCheckRequest)(nil),           // 36: felix.rpc.TierCheckRequest
+	(*OffsetRange)(nil),                // 37: felix.rpc.OffsetRange
+	(*TierTakeoverRequest)(nil),        // 38: felix.rpc.TierTakeoverRequest
+	(*TierTakeover)(nil),               // 39: felix.rpc.TierTakeover
+	(*TierCheck)(nil),                  // 40: felix.rpc.TierCheck
+	(*ReplicaReport)(nil),              // 41: felix.rpc.ReplicaReport
+	(*SchemaRejectionSummary)(nil),     // 42: felix.rpc.SchemaRejectionSummary
+	(*UsageTotal)(nil),                 // 43: felix.rpc.UsageTotal
+	(*UsageReport)(nil),                // 44: felix.rpc.UsageReport
+	(*TenantUsage)(nil),                // 45: felix.rpc.TenantUsage
+	(*Usage)(nil),                      // 46: felix.rpc.Usage
+	(*WatermarkList)(nil),              // 47: felix.rpc.WatermarkList
+	(*Watermark)(nil),                  // 48: felix.rpc.Watermark
+	(*Route)(nil),                      // 49: felix.rpc.Route
+	(*PublishRequest)(nil),             // 50: felix.rpc.PublishRequest
+	(*PublishResults)(nil),             // 51: felix.rpc.PublishResults
+	(*CacheRequest)(nil),               // 52: felix.rpc.CacheRequest
+	(*CacheOutcomes)(nil),              // 53: felix.rpc.CacheOutcomes
+	(*HTTPRequest)(nil),                // 54: felix.rpc.HTTPRequest
+	(*HTTPResult)(nil),                 // 55: felix.rpc.HTTPResult
+	(*ActionQuery)(nil),                // 56: felix.rpc.ActionQuery
+	(*ActionState)(nil),                // 57: felix.rpc.ActionState
+	(*ActionChange)(nil),               // 58: felix.rpc.ActionChange
+	(*ReleaseRequest)(nil),             // 59: felix.rpc.ReleaseRequest
+	(*ReleasedItems)(nil),              // 60: felix.rpc.ReleasedItems
+	(*Enlistment)(nil),                 // 61: felix.rpc.Enlistment
+	(*Enlisted)(nil),                   // 62: felix.rpc.Enlisted
+	(*MarkerRequest)(nil),              // 63: felix.rpc.MarkerRequest
+	(*MarkerResults)(nil),              // 64: felix.rpc.MarkerResults
+	(*ResolveRequest)(nil),             // 65: felix.rpc.ResolveRequest
+	(*QueueCheckpoint)(nil),            // 66: felix.rpc.QueueCheckpoint
+	(*QueuePageQuery)(nil),             // 67: felix.rpc.QueuePageQuery
+	(*QueuePage)(nil),                  // 68: felix.rpc.QueuePage
+	(*QueuePageUpdate)(nil),            // 69: felix.rpc.QueuePageUpdate
+	(*QueuePageResult)(nil),            // 70: felix.rpc.QueuePageResult
+	(*ScheduleCheckpoint)(nil),         // 71: felix.rpc.ScheduleCheckpoint
+	(*SchedulePageUpdate)(nil),         // 72: felix.rpc.SchedulePageUpdate
+	(*ScheduleDefinition)(nil),         // 73: felix.rpc.ScheduleDefinition
+	(*ShareSubscriptionQuery)(nil),     // 74: felix.rpc.ShareSubscriptionQuery
+	(*ShareSubscription)(nil),          // 75: felix.rpc.ShareSubscription
+	(*WorkerLockRequest)(nil),          // 76: felix.rpc.WorkerLockRequest
+	(*WorkerLockResponse)(nil),         // 77: felix.rpc.WorkerLockResponse
+	(*QueueRef)(nil),                   // 78: felix.rpc.QueueRef
+	(*QueueSeek)(nil),                  // 79: felix.rpc.QueueSeek
+	(*QueueGroups)(nil),                // 80: felix.rpc.QueueGroups
+	(*QueueInfo)(nil),                  // 81: felix.rpc.QueueInfo
+	(*DeadLetter)(nil),                 // 82: felix.rpc.DeadLetter
+	(*DeadLetterList)(nil),             // 83: felix.rpc.DeadLetterList
+	(*DeadLetterCopy)(nil),             // 84: felix.rpc.DeadLetterCopy
+	(*DeadLetterQuery)(nil),            // 85: felix.rpc.DeadLetterQuery
+	(*BackupRead)(nil),                 // 86: felix.rpc.BackupRead
+	(*BackupCut)(nil),                  // 87: felix.rpc.BackupCut
+	(*LagRequest)(nil),                 // 88: felix.rpc.LagRequest
+	(*LagResponse)(nil),                // 89: felix.rpc.LagResponse
+	(*NodeActivity)(nil),               // 90: felix.rpc.NodeActivity
+	(*FeedRequest)(nil),                // 91: felix.rpc.FeedRequest
+	(*FeedResponse)(nil),               // 92: felix.rpc.FeedResponse
+	(*MemberList)(nil),                 // 93: felix.rpc.MemberList
+	(*Member)(nil),                     // 94: felix.rpc.Member
+	(*Leadership)(nil),                 // 95: felix.rpc.Leadership
+	(*Proposal)(nil),                   // 96: felix.rpc.Proposal
+	(*ClientCredential)(nil),           // 97: felix.rpc.ClientCredential
+	(*Command)(nil),                    // 98: felix.rpc.Command
+	(*AbandonShard)(nil),               // 99: felix.rpc.AbandonShard
+	(*ActivateSigningKey)(nil),         // 100: felix.rpc.ActivateSigningKey
+	(*AllocateProducerIDs)(nil),        // 101: felix.rpc.AllocateProducerIDs
+	(*AlterCredentials)(nil),           // 102: felix.rpc.AlterCredentials
+	(*AlterPartitions)(nil),            // 103: felix.rpc.AlterPartitions
+	(*ChangeACLs)(nil),                 // 104: felix.rpc.ChangeACLs
+	(*CreateLogin)(nil),                // 105: felix.rpc.CreateLogin
+	(*CreateNamespace)(nil),            // 106: felix.rpc.CreateNamespace
+	(*CreatePartitions)(nil),           // 107: felix.rpc.CreatePartitions
+	(*CreateResources)(nil),            // 108: felix.rpc.CreateResources
+	(*CreateStreams)(nil),              // 109: felix.rpc.CreateStreams
+	(*CreateTenant)(nil),               // 110: felix.rpc.CreateTenant
+	(*CreateTopics)(nil),               // 111: felix.rpc.CreateTopics
+	(*CreateUser)(nil),                 // 112: felix.rpc.CreateUser
+	(*DeleteCache)(nil),                // 113: felix.rpc.DeleteCache
+	(*DeleteGrouping)(nil),             // 114: felix.rpc.DeleteGrouping
+	(*DeleteIssuer)(nil),               // 115: felix.rpc.DeleteIssuer
+	(*DeleteNamespace)(nil),            // 116: felix.rpc.DeleteNamespace
+	(*DeletePolicy)(nil),               // 117: felix.rpc.DeletePolicy
+	(*DeleteTenant)(nil),               // 118: felix.rpc.DeleteTenant
+	(*DeleteTopics)(nil),               // 119: felix.rpc.DeleteTopics
+	(*DeleteUser)(nil),                 // 120: felix.rpc.DeleteUser
+	(*DrainNode)(nil),                  // 121: felix.rpc.DrainNode
+	(*FinalizeFeature)(nil),            // 122: felix.rpc.FinalizeFeature
+	(*FinalizeMetadataVersion)(nil),    // 123: felix.rpc.FinalizeMetadataVersion
+	(*InitializeTenant)(nil),           // 124: felix.rpc.InitializeTenant
+	(*MoveShards)(nil),                 // 125: felix.rpc.MoveShards
+	(*PausePlacement)(nil),             // 126: felix.rpc.PausePlacement
+	(*PlaceCache)(nil),                 // 127: felix.rpc.PlaceCache
+	(*PutGrouping)(nil),                // 128: felix.rpc.PutGrouping
+	(*PutIssuer)(nil),                  // 129: felix.rpc.PutIssuer
+	(*PutPolicy)(nil),                  // 130: felix.rpc.PutPolicy
+	(*PutSigningKey)(nil),              // 131: felix.rpc.PutSigningKey
+	(*ReassignPartitions)(nil),         // 132: felix.rpc.ReassignPartitions
+	(*RefreshLogin)(nil),               // 133: felix.rpc.RefreshLogin
+	(*RegisterNode)(nil),               // 134: felix.rpc.RegisterNode
+	(*RemoveNode)(nil),                 // 135: felix.rpc.RemoveNode
+	(*RevokeNode)(nil),                 // 136: felix.rpc.RevokeNode
+	(*ReportLostReplicas)(nil),         // 137: felix.rpc.ReportLostReplicas
+	(*ReportMissingLogs)(nil),          // 138: felix.rpc.ReportMissingLogs
+	(*MissingLog)(nil),                 // 139: felix.rpc.MissingLog
+	(*ReportLaterEpochs)(nil),          // 140: felix.rpc.ReportLaterEpochs
+	(*LaterEpoch)(nil),                 // 141: felix.rpc.LaterEpoch
+	(*RetireSigningKey)(nil),           // 142: felix.rpc.RetireSigningKey
+	(*RevokePrincipal)(nil),            // 143: felix.rpc.RevokePrincipal
+	(*SetClientQuotas)(nil),            // 144: felix.rpc.SetClientQuotas
+	(*SetGroupConfig)(nil),             // 145: felix.rpc.SetGroupConfig
+	(*DeadLetterGrant)(nil),            // 146: felix.rpc.DeadLetterGrant
+	(*SetNodeSettings)(nil),            // 147: felix.rpc.SetNodeSettings
+	(*SetQuota)(nil),                   // 148: felix.rpc.SetQuota
+	(*SetTopicConfigs)(nil),            // 149: felix.rpc.SetTopicConfigs
+	(*SetTopicDefaults)(nil),           // 150: felix.rpc.SetTopicDefaults
+	(*StartRebalance)(nil),             // 151: felix.rpc.StartRebalance
+	(*StopNode)(nil),                   // 152: felix.rpc.StopNode
+	(*ThrottleMoves)(nil),              // 153: felix.rpc.ThrottleMoves
+	(*ThrottleNode)(nil),               // 154: felix.rpc.ThrottleNode
+	(*UpdateCache)(nil),                // 155: felix.rpc.UpdateCache
+	(*UpdateStream)(nil),               // 156: felix.rpc.UpdateStream
+	(*Credential)(nil),                 // 157: felix.rpc.Credential
+	(*PartitionChange)(nil),            // 158: felix.rpc.PartitionChange
+	(*Login)(nil),                      // 159: felix.rpc.Login
+	(*NewPartitions)(nil),              // 160: felix.rpc.NewPartitions
+	(*NewStream)(nil),                  // 161: felix.rpc.NewStream
+	(*NewCache)(nil),                   // 162: felix.rpc.NewCache
+	(*NewSigningKey)(nil),              // 163: felix.rpc.NewSigningKey
+	(*NewTopic)(nil),                   // 164: felix.rpc.NewTopic
+	(*User)(nil),                       // 165: felix.rpc.User
+	(*Policy)(nil),                     // 166: felix.rpc.Policy
+	(*Grouping)(nil),                   // 167: felix.rpc.Grouping
+	(*TopicRef)(nil),                   // 168: felix.rpc.TopicRef
+	(*Issuer)(nil),                     // 169: felix.rpc.Issuer
+	(*ShardMove)(nil),                  // 170: felix.rpc.ShardMove
+	(*MoveLimits)(nil),                 // 171: felix.rpc.MoveLimits
+	(*Reassignment)(nil),               // 172: felix.rpc.Reassignment
+	(*Revocation)(nil),                 // 173: felix.rpc.Revocation
+	(*QuotaChange)(nil),                // 174: felix.rpc.QuotaChange
+	(*ConfigChange)(nil),               // 175: felix.rpc.ConfigChange
+	(*NodeSettings)(nil),               // 176: felix.rpc.NodeSettings
+	(*Scope)(nil),                      // 177: felix.rpc.Scope
+	(*TopicConfigChange)(nil),          // 178: felix.rpc.TopicConfigChange
+	(*Retention)(nil),                  // 179: felix.rpc.Retention
+	(*Result)(nil),                     // 180: felix.rpc.Result
+	(*QuotaEntity)(nil),                // 181: felix.rpc.QuotaEntity
+	(*RateChange)(nil),                 // 182: felix.rpc.RateChange
+	(*ItemResult)(nil),                 // 183: felix.rpc.ItemResult
+	(*Node)(nil),                       // 184: felix.rpc.Node
+	(*QuotaName)(nil),                  // 185: felix.rpc.QuotaName
+	(*Topic)(nil),                      // 186: felix.rpc.Topic
+	(*Cache)(nil),                      // 187: felix.rpc.Cache
+	(*Partition)(nil),                  // 188: felix.rpc.Partition
+	(*Transient)(nil),                  // 189: felix.rpc.Transient
+	(*Replacement)(nil),                // 190: felix.rpc.Replacement
+	(*MirrorReport)(nil),               // 191: felix.rpc.MirrorReport
+	(*WaitingGroup)(nil),               // 192: felix.rpc.WaitingGroup
+	(*CopiedGroup)(nil),                // 193: felix.rpc.CopiedGroup
+	(*CopyResult)(nil),                 // 194: felix.rpc.CopyResult
+	(*CopiedGroupsQuery)(nil),          // 195: felix.rpc.CopiedGroupsQuery
+	(*CopiedGroupList)(nil),            // 196: felix.rpc.CopiedGroupList
+	(*CopiedGroupTopics)(nil),          // 197: felix.rpc.CopiedGroupTopics
+	(*QueueFollowResult)(nil),          // 198: felix.rpc.QueueFollowResult
+	(*WrittenTopic)(nil),               // 199: felix.rpc.WrittenTopic
+	(*CopiedOffset)(nil),               // 200: felix.rpc.CopiedOffset
+	(*AppliedSnapshot)(nil),            // 201: felix.rpc.AppliedSnapshot
+	(*MirrorShardStatus)(nil),          // 202: felix.rpc.MirrorShardStatus
+	(*MirrorDiscovery)(nil),            // 203: felix.rpc.MirrorDiscovery
+	(*MirrorNote)(nil),                 // 204: felix.rpc.MirrorNote
+	(*MirrorSkipped)(nil),              // 205: felix.rpc.MirrorSkipped
+	(*PutMirror)(nil),                  // 206: felix.rpc.PutMirror
+	(*StopMirror)(nil),                 // 207: felix.rpc.StopMirror
+	(*CancelPromotion)(nil),            // 208: felix.rpc.CancelPromotion
+	(*EndPromotion)(nil),               // 209: felix.rpc.EndPromotion
+	(*EndSchemaImport)(nil),            // 210: felix.rpc.EndSchemaImport
+	(*Cutover)(nil),                    // 211: felix.rpc.Cutover
+	(*MirrorRegistry)(nil),             // 212: felix.rpc.MirrorRegistry
+	(*Mirror)(nil),                     // 213: felix.rpc.Mirror
+	(*MirrorSource)(nil),               // 214: felix.rpc.MirrorSource
+	(*PauseMirror)(nil),                // 215: felix.rpc.PauseMirror
+	(*DeleteMirror)(nil),               // 216: felix.rpc.DeleteMirror
+	(*SyncMirror)(nil),                 // 217: felix.rpc.SyncMirror
+	(*SourceTopic)(nil),                // 218: felix.rpc.SourceTopic
+	(*NewSourceTopic)(nil),             // 219: felix.rpc.NewSourceTopic
+	(*ReportTierStore)(nil),            // 220: felix.rpc.ReportTierStore
+	(*RecordCommits)(nil),              // 221: felix.rpc.RecordCommits
+	(*ClaimTierStore)(nil),             // 222: felix.rpc.ClaimTierStore
+	(*UpdateTier)(nil),                 // 223: felix.rpc.UpdateTier
+	(*FinishTierDeletion)(nil),         // 224: felix.rpc.FinishTierDeletion
+	(*Tier)(nil),                       // 225: felix.rpc.Tier
+	(*EpochStart)(nil),                 // 226: felix.rpc.EpochStart
+	(*TakeoverStart)(nil),              // 227: felix.rpc.TakeoverStart
+	(*TierStore)(nil),                  // 228: felix.rpc.TierStore
+	(*Claim)(nil),                      // 229: felix.rpc.Claim
+	(*TierDeletion)(nil),               // 230: felix.rpc.TierDeletion
+	(*ReportMirroredShard)(nil),        // 231: felix.rpc.ReportMirroredShard
+	(*AbortedTransaction)(nil),         // 232: felix.rpc.AbortedTransaction
+	nil,                                // 233: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 234: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 235: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 236: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 237: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 238: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 239: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 240: felix.rpc.CacheRequest.Call
+	(*CacheRequest_CallWithSteps)(nil), // 241: felix.rpc.CacheRequest.CallWithSteps
+	(*CacheRequest_Body)(nil),          // 242: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 243: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 244: felix.rpc.CacheOutcomes.Outcome
+	(*HTTPRequest_RecordID)(nil),       // 245: felix.rpc.HTTPRequest.RecordID
+	(*HTTPRequest_Delivery)(nil),       // 246: felix.rpc.HTTPRequest.Delivery
+	(*HTTPRequest_Operation)(nil),      // 247: felix.rpc.HTTPRequest.Operation
+	(*HTTPResult_RecordOutcome)(nil),   // 248: felix.rpc.HTTPResult.RecordOutcome
+	(*HTTPResult_Outcome)(nil),         // 249: felix.rpc.HTTPResult.Outcome
+	(*ActionQuery_Position)(nil),       // 250: felix.rpc.ActionQuery.Position
+	(*ActionState_RecordCount)(nil),    // 251: felix.rpc.ActionState.RecordCount
+	(*ActionState_Queue)(nil),          // 252: felix.rpc.ActionState.Queue
+	(*ReleasedItems_Item)(nil),         // 253: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 254: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 255: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 256: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 257: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 258: felix.rpc.ResolveRequest.Transaction
+	(*ScheduleDefinition_Timing)(nil),  // 259: felix.rpc.ScheduleDefinition.Timing
+	(*ScheduleDefinition_Header)(nil),  // 260: felix.rpc.ScheduleDefinition.Header
+	nil,                                // 261: felix.rpc.QueueGroups.GroupsEntry
+	(*LagResponse_Point)(nil),          // 262: felix.rpc.LagResponse.Point
+	(*LagResponse_Series)(nil),         // 263: felix.rpc.LagResponse.Series
+	(*NodeActivity_Bucket)(nil),        // 264: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 265: felix.rpc.Proposal.Guard
+	nil,                                // 266: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 267: felix.rpc.Topic.OverridesEntry
+	nil,                                // 268: felix.rpc.SourceTopic.ConfigsEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	229, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
-	93,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
-	24,  // 3: felix.rpc.SchemaRequest.verified:type_name -> felix.rpc.SchemaClient
-	26,  // 4: felix.rpc.DiskReport.largest:type_name -> felix.rpc.ReplicaSize
-	8,   // 5: felix.rpc.ReplicaSize.shard:type_name -> felix.rpc.ShardID
-	29,  // 6: felix.rpc.AccountList.accounts:type_name -> felix.rpc.Account
-	38,  // 7: felix.rpc.NodeReport.faults:type_name -> felix.rpc.ReplicaReport
-	38,  // 8: felix.rpc.NodeReport.replicas:type_name -> felix.rpc.ReplicaReport
-	8,   // 9: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
-	32,  // 10: felix.rpc.NodeReport.tier:type_name -> felix.rpc.TierReport
-	31,  // 11: felix.rpc.NodeReport.extents:type_name -> felix.rpc.LogExtent
-	8,   // 12: felix.rpc.LogExtent.shard:type_name -> felix.rpc.ShardID
-	8,   // 13: felix.rpc.TierReport.example:type_name -> felix.rpc.ShardID
-	8,   // 14: felix.rpc.TierCheckRequest.shard:type_name -> felix.rpc.ShardID
-	34,  // 15: felix.rpc.TierCheckRequest.accept:type_name -> felix.rpc.OffsetRange
-	34,  // 16: felix.rpc.TierCheck.lost:type_name -> felix.rpc.OffsetRange
-	8,   // 17: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	230, // 18: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	231, // 19: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	232, // 20: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	233, // 21: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
-	44,  // 22: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
-	45,  // 23: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	234, // 24: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	235, // 25: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
-	45,  // 26: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	238, // 27: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	240, // 28: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
-	93,  // 29: felix.rpc.HTTPRequest.credential:type_name -> felix.rpc.ClientCredential
-	243, // 30: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
-	245, // 31: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
-	239, // 32: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
-	244, // 33: felix.rpc.HTTPResult.published:type_name -> felix.rpc.HTTPResult.RecordOutcome
-	8,   // 34: felix.rpc.ActionQuery.shard:type_name -> felix.rpc.ShardID
-	246, // 35: felix.rpc.ActionQuery.position:type_name -> felix.rpc.ActionQuery.Position
-	247, // 36: felix.rpc.ActionState.records:type_name -> felix.rpc.ActionState.RecordCount
-	248, // 37: felix.rpc.ActionState.queues:type_name -> felix.rpc.ActionState.Queue
-	8,   // 38: felix.rpc.ActionChange.shard:type_name -> felix.rpc.ShardID
-	8,   // 39: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	249, // 40: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	250, // 41: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	251, // 42: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
-	8,   // 43: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
-	8,   // 44: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	252, // 45: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	253, // 46: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
-	9,   // 47: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	254, // 48: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
-	8,   // 49: felix.rpc.QueuePageQuery.shard:type_name -> felix.rpc.ShardID
-	62,  // 50: felix.rpc.QueuePageQuery.since:type_name -> felix.rpc.QueueCheckpoint
-	8,   // 51: felix.rpc.QueuePageUpdate.shard:type_name -> felix.rpc.ShardID
-	62,  // 52: felix.rpc.QueuePageResult.checkpoint:type_name -> felix.rpc.QueueCheckpoint
-	255, // 53: felix.rpc.ScheduleDefinition.timing:type_name -> felix.rpc.ScheduleDefinition.Timing
-	256, // 54: felix.rpc.ScheduleDefinition.headers:type_name -> felix.rpc.ScheduleDefinition.Header
-	8,   // 55: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
-	8,   // 56: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	257, // 57: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
-	78,  // 58: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
-	8,   // 59: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
-	8,   // 60: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
-	8,   // 61: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
-	8,   // 62: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
-	8,   // 63: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	259, // 64: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
-	260, // 65: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
-	90,  // 66: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
-	90,  // 67: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
-	94,  // 68: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	261, // 69: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
-	93,  // 70: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
-	95,  // 71: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
-	96,  // 72: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
-	97,  // 73: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
-	98,  // 74: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
-	99,  // 75: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
-	101, // 76: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
-	102, // 77: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
-	103, // 78: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
-	104, // 79: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
-	105, // 80: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
-	106, // 81: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
-	107, // 82: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
-	108, // 83: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
-	109, // 84: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
-	110, // 85: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
-	111, // 86: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
-	112, // 87: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
-	113, // 88: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
-	114, // 89: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
-	115, // 90: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
-	116, // 91: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
-	117, // 92: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
-	118, // 93: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
-	119, // 94: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
-	120, // 95: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
-	121, // 96: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
-	122, // 97: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
-	123, // 98: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
-	124, // 99: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
-	125, // 100: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
-	126, // 101: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
-	127, // 102: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
-	128, // 103: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
-	129, // 104: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
-	130, // 105: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
-	131, // 106: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
-	133, // 107: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
-	138, // 108: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
-	132, // 109: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
-	139, // 110: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
-	140, // 111: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
-	141, // 112: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
-	143, // 113: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
-	144, // 114: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
-	145, // 115: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
-	146, // 116: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
-	147, // 117: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
-	148, // 118: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
-	149, // 119: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
-	150, // 120: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
-	151, // 121: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
-	152, // 122: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
-	100, // 123: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	202, // 124: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
-	211, // 125: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
-	212, // 126: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
-	213, // 127: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
-	227, // 128: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
-	203, // 129: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
-	205, // 130: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
-	206, // 131: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
-	216, // 132: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
-	219, // 133: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
-	220, // 134: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
-	218, // 135: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
-	217, // 136: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
-	204, // 137: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
-	134, // 138: felix.rpc.Command.report_missing_logs:type_name -> felix.rpc.ReportMissingLogs
-	136, // 139: felix.rpc.Command.report_later_epochs:type_name -> felix.rpc.ReportLaterEpochs
-	153, // 140: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	153, // 141: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	154, // 142: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	162, // 143: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
-	162, // 144: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
-	155, // 145: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	156, // 146: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	157, // 147: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	158, // 148: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	157, // 149: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	159, // 150: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	160, // 151: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	161, // 152: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	162, // 153: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	163, // 154: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	162, // 155: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	164, // 156: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	159, // 157: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	162, // 158: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	163, // 159: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	165, // 160: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	166, // 161: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	167, // 162: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	163, // 163: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	165, // 164: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	162, // 165: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	159, // 166: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	168, // 167: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
-	8,   // 168: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	135, // 169: felix.rpc.ReportMissingLogs.logs:type_name -> felix.rpc.MissingLog
-	8,   // 170: felix.rpc.MissingLog.shard:type_name -> felix.rpc.ShardID
-	137, // 171: felix.rpc.ReportLaterEpochs.logs:type_name -> felix.rpc.LaterEpoch
-	8,   // 172: felix.rpc.LaterEpoch.shard:type_name -> felix.rpc.ShardID
-	169, // 173: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	170, // 174: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	171, // 175: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	142, // 176: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
-	172, // 177: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	173, // 178: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	174, // 179: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	171, // 180: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	164, // 181: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	164, // 182: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	7,   // 183: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	164, // 184: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	175, // 185: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	164, // 186: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	7,   // 187: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	262, // 188: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	153, // 189: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	7,   // 190: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	177, // 191: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	178, // 192: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	164, // 193: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	171, // 194: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	179, // 195: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	180, // 196: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	9,   // 197: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	181, // 198: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	181, // 199: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	9,   // 200: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	182, // 201: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	183, // 202: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	172, // 203: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	263, // 204: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	184, // 205: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	185, // 206: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	186, // 207: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
-	198, // 208: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
-	199, // 209: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
-	188, // 210: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
-	196, // 211: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
-	196, // 212: felix.rpc.CopiedGroup.queues:type_name -> felix.rpc.CopiedOffset
-	8,   // 213: felix.rpc.CopiedGroup.with_state:type_name -> felix.rpc.ShardID
-	193, // 214: felix.rpc.CopiedGroupList.groups:type_name -> felix.rpc.CopiedGroupTopics
-	8,   // 215: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
-	188, // 216: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
-	196, // 217: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
-	188, // 218: felix.rpc.AppliedSnapshot.unreadable:type_name -> felix.rpc.WaitingGroup
-	8,   // 219: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
-	201, // 220: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
-	201, // 221: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
-	195, // 222: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
-	200, // 223: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
-	200, // 224: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
-	209, // 225: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
-	207, // 226: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
-	207, // 227: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
-	210, // 228: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
-	208, // 229: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
-	207, // 230: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
-	214, // 231: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
-	264, // 232: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
-	215, // 233: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
-	224, // 234: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
-	225, // 235: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
-	8,   // 236: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
-	221, // 237: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
-	226, // 238: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
-	222, // 239: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
-	223, // 240: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
-	228, // 241: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
-	41,  // 242: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	41,  // 243: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	41,  // 244: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	42,  // 245: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	9,   // 246: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	236, // 247: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
-	236, // 248: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
-	237, // 249: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
-	9,   // 250: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	239, // 251: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	239, // 252: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
-	242, // 253: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
-	236, // 254: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
-	241, // 255: felix.rpc.HTTPRequest.Operation.ids:type_name -> felix.rpc.HTTPRequest.RecordID
-	69,  // 256: felix.rpc.HTTPRequest.Operation.schedule:type_name -> felix.rpc.ScheduleDefinition
-	9,   // 257: felix.rpc.HTTPResult.RecordOutcome.err:type_name -> felix.rpc.Error
-	9,   // 258: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
-	8,   // 259: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	8,   // 260: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	77,  // 261: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	258, // 262: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
-	17,  // 263: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 264: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 265: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	19,  // 266: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 267: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	21,  // 268: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	23,  // 269: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	0,   // 270: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	27,  // 271: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 272: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	33,  // 273: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
-	33,  // 274: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
-	35,  // 275: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
-	0,   // 276: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
-	6,   // 277: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	39,  // 278: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 279: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	46,  // 280: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	48,  // 281: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	50,  // 282: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
-	50,  // 283: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
-	52,  // 284: felix.rpc.Actions.Inspect:input_type -> felix.rpc.ActionQuery
-	54,  // 285: felix.rpc.Actions.Apply:input_type -> felix.rpc.ActionChange
-	55,  // 286: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	57,  // 287: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	59,  // 288: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	61,  // 289: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	8,   // 290: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	81,  // 291: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	74,  // 292: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	75,  // 293: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	74,  // 294: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	80,  // 295: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
-	75,  // 296: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
-	75,  // 297: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
-	72,  // 298: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
-	63,  // 299: felix.rpc.Queues.ReadPage:input_type -> felix.rpc.QueuePageQuery
-	65,  // 300: felix.rpc.Queues.ApplyPage:input_type -> felix.rpc.QueuePageUpdate
-	75,  // 301: felix.rpc.Queues.CreateIfEmpty:input_type -> felix.rpc.QueueSeek
-	68,  // 302: felix.rpc.Schedules.ApplyPage:input_type -> felix.rpc.SchedulePageUpdate
-	70,  // 303: felix.rpc.ShareGroups.Subscription:input_type -> felix.rpc.ShareSubscriptionQuery
-	82,  // 304: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	83,  // 305: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 306: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 307: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	84,  // 308: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
-	92,  // 309: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 310: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	87,  // 311: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 312: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 313: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 314: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 315: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 316: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 317: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
-	189, // 318: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
-	191, // 319: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
-	197, // 320: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
-	0,   // 321: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 322: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	18,  // 323: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 324: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 325: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 326: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	22,  // 327: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	30,  // 328: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	28,  // 329: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 330: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	37,  // 331: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
-	37,  // 332: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
-	36,  // 333: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
-	25,  // 334: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
-	40,  // 335: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 336: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	43,  // 337: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	47,  // 338: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	49,  // 339: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	51,  // 340: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
-	51,  // 341: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
-	53,  // 342: felix.rpc.Actions.Inspect:output_type -> felix.rpc.ActionState
-	0,   // 343: felix.rpc.Actions.Apply:output_type -> felix.rpc.Empty
-	56,  // 344: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	58,  // 345: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	60,  // 346: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 347: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	76,  // 348: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	79,  // 349: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
-	77,  // 350: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 351: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 352: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	0,   // 353: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
-	194, // 354: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
-	0,   // 355: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
-	73,  // 356: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
-	64,  // 357: felix.rpc.Queues.ReadPage:output_type -> felix.rpc.QueuePage
-	66,  // 358: felix.rpc.Queues.ApplyPage:output_type -> felix.rpc.QueuePageResult
-	0,   // 359: felix.rpc.Queues.CreateIfEmpty:output_type -> felix.rpc.Empty
-	67,  // 360: felix.rpc.Schedules.ApplyPage:output_type -> felix.rpc.ScheduleCheckpoint
-	71,  // 361: felix.rpc.ShareGroups.Subscription:output_type -> felix.rpc.ShareSubscription
-	4,   // 362: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 363: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 364: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	86,  // 365: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	85,  // 366: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
-	176, // 367: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 368: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	88,  // 369: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 370: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	89,  // 371: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 372: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	91,  // 373: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 374: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	187, // 375: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
-	190, // 376: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
-	192, // 377: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
-	0,   // 378: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
-	321, // [321:379] is the sub-list for method output_type
-	263, // [263:321] is the sub-list for method input_type
-	263, // [263:263] is the sub-list for extension type_name
-	263, // [263:263] is the sub-list for extension extendee
-	0,   // [0:263] is the sub-list for field type_name
+	233, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	24,  // 2: felix.rpc.SchemaCheck.queries:type_name -> felix.rpc.SchemaQuery
+	97,  // 3: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
+	27,  // 4: felix.rpc.SchemaRequest.verified:type_name -> felix.rpc.SchemaClient
+	29,  // 5: felix.rpc.DiskReport.largest:type_name -> felix.rpc.ReplicaSize
+	8,   // 6: felix.rpc.ReplicaSize.shard:type_name -> felix.rpc.ShardID
+	32,  // 7: felix.rpc.AccountList.accounts:type_name -> felix.rpc.Account
+	41,  // 8: felix.rpc.NodeReport.faults:type_name -> felix.rpc.ReplicaReport
+	41,  // 9: felix.rpc.NodeReport.replicas:type_name -> felix.rpc.ReplicaReport
+	8,   // 10: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
+	35,  // 11: felix.rpc.NodeReport.tier:type_name -> felix.rpc.TierReport
+	34,  // 12: felix.rpc.NodeReport.extents:type_name -> felix.rpc.LogExtent
+	8,   // 13: felix.rpc.LogExtent.shard:type_name -> felix.rpc.ShardID
+	8,   // 14: felix.rpc.TierReport.example:type_name -> felix.rpc.ShardID
+	8,   // 15: felix.rpc.TierCheckRequest.shard:type_name -> felix.rpc.ShardID
+	37,  // 16: felix.rpc.TierCheckRequest.accept:type_name -> felix.rpc.OffsetRange
+	37,  // 17: felix.rpc.TierCheck.lost:type_name -> felix.rpc.OffsetRange
+	8,   // 18: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
+	234, // 19: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	235, // 20: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	236, // 21: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	237, // 22: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	48,  // 23: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
+	49,  // 24: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
+	238, // 25: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	239, // 26: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	49,  // 27: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
+	242, // 28: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	244, // 29: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	97,  // 30: felix.rpc.HTTPRequest.credential:type_name -> felix.rpc.ClientCredential
+	247, // 31: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
+	249, // 32: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
+	243, // 33: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
+	248, // 34: felix.rpc.HTTPResult.published:type_name -> felix.rpc.HTTPResult.RecordOutcome
+	8,   // 35: felix.rpc.ActionQuery.shard:type_name -> felix.rpc.ShardID
+	250, // 36: felix.rpc.ActionQuery.position:type_name -> felix.rpc.ActionQuery.Position
+	251, // 37: felix.rpc.ActionState.records:type_name -> felix.rpc.ActionState.RecordCount
+	252, // 38: felix.rpc.ActionState.queues:type_name -> felix.rpc.ActionState.Queue
+	8,   // 39: felix.rpc.ActionChange.shard:type_name -> felix.rpc.ShardID
+	8,   // 40: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
+	253, // 41: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	254, // 42: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	255, // 43: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	8,   // 44: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
+	8,   // 45: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
+	256, // 46: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	257, // 47: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	9,   // 48: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
+	258, // 49: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	8,   // 50: felix.rpc.QueuePageQuery.shard:type_name -> felix.rpc.ShardID
+	66,  // 51: felix.rpc.QueuePageQuery.since:type_name -> felix.rpc.QueueCheckpoint
+	8,   // 52: felix.rpc.QueuePageUpdate.shard:type_name -> felix.rpc.ShardID
+	66,  // 53: felix.rpc.QueuePageResult.checkpoint:type_name -> felix.rpc.QueueCheckpoint
+	259, // 54: felix.rpc.ScheduleDefinition.timing:type_name -> felix.rpc.ScheduleDefinition.Timing
+	260, // 55: felix.rpc.ScheduleDefinition.headers:type_name -> felix.rpc.ScheduleDefinition.Header
+	8,   // 56: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
+	8,   // 57: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
+	261, // 58: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	82,  // 59: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
+	8,   // 60: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
+	8,   // 61: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
+	8,   // 62: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
+	8,   // 63: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
+	8,   // 64: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
+	263, // 65: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
+	264, // 66: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	94,  // 67: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
+	94,  // 68: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
+	98,  // 69: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
+	265, // 70: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	97,  // 71: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
+	99,  // 72: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
+	100, // 73: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
+	101, // 74: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
+	102, // 75: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
+	103, // 76: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
+	105, // 77: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
+	106, // 78: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
+	107, // 79: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
+	108, // 80: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
+	109, // 81: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
+	110, // 82: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
+	111, // 83: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
+	112, // 84: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
+	113, // 85: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
+	114, // 86: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
+	115, // 87: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
+	116, // 88: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
+	117, // 89: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
+	118, // 90: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
+	119, // 91: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
+	120, // 92: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
+	121, // 93: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
+	122, // 94: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
+	123, // 95: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
+	124, // 96: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
+	125, // 97: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
+	126, // 98: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
+	127, // 99: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
+	128, // 100: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
+	129, // 101: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
+	130, // 102: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
+	131, // 103: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
+	132, // 104: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
+	133, // 105: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
+	134, // 106: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
+	135, // 107: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
+	137, // 108: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
+	142, // 109: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
+	136, // 110: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
+	143, // 111: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
+	144, // 112: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
+	145, // 113: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
+	147, // 114: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
+	148, // 115: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
+	149, // 116: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
+	150, // 117: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
+	151, // 118: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
+	152, // 119: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
+	153, // 120: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
+	154, // 121: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
+	155, // 122: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
+	156, // 123: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
+	104, // 124: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
+	206, // 125: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
+	215, // 126: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
+	216, // 127: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
+	217, // 128: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
+	231, // 129: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
+	207, // 130: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
+	209, // 131: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
+	210, // 132: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
+	220, // 133: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
+	223, // 134: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
+	224, // 135: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
+	222, // 136: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
+	221, // 137: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
+	208, // 138: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
+	138, // 139: felix.rpc.Command.report_missing_logs:type_name -> felix.rpc.ReportMissingLogs
+	140, // 140: felix.rpc.Command.report_later_epochs:type_name -> felix.rpc.ReportLaterEpochs
+	157, // 141: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	157, // 142: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	158, // 143: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	166, // 144: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
+	166, // 145: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
+	159, // 146: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	160, // 147: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	161, // 148: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	162, // 149: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	161, // 150: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	163, // 151: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	164, // 152: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	165, // 153: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	166, // 154: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	167, // 155: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	166, // 156: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	168, // 157: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	163, // 158: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	166, // 159: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	167, // 160: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	169, // 161: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	170, // 162: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	171, // 163: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	167, // 164: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	169, // 165: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	166, // 166: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	163, // 167: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	172, // 168: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	8,   // 169: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
+	139, // 170: felix.rpc.ReportMissingLogs.logs:type_name -> felix.rpc.MissingLog
+	8,   // 171: felix.rpc.MissingLog.shard:type_name -> felix.rpc.ShardID
+	141, // 172: felix.rpc.ReportLaterEpochs.logs:type_name -> felix.rpc.LaterEpoch
+	8,   // 173: felix.rpc.LaterEpoch.shard:type_name -> felix.rpc.ShardID
+	173, // 174: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	174, // 175: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	175, // 176: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	146, // 177: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
+	176, // 178: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	177, // 179: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	178, // 180: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	175, // 181: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	168, // 182: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	168, // 183: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	7,   // 184: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	168, // 185: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	179, // 186: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	168, // 187: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	7,   // 188: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	266, // 189: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	157, // 190: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	7,   // 191: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	181, // 192: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	182, // 193: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	168, // 194: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	175, // 195: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	183, // 196: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	184, // 197: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	9,   // 198: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	185, // 199: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	185, // 200: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	9,   // 201: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	186, // 202: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	187, // 203: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	176, // 204: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	267, // 205: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	188, // 206: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	189, // 207: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	190, // 208: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
+	202, // 209: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
+	203, // 210: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
+	192, // 211: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
+	200, // 212: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
+	200, // 213: felix.rpc.CopiedGroup.queues:type_name -> felix.rpc.CopiedOffset
+	8,   // 214: felix.rpc.CopiedGroup.with_state:type_name -> felix.rpc.ShardID
+	197, // 215: felix.rpc.CopiedGroupList.groups:type_name -> felix.rpc.CopiedGroupTopics
+	8,   // 216: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
+	192, // 217: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
+	200, // 218: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
+	192, // 219: felix.rpc.AppliedSnapshot.unreadable:type_name -> felix.rpc.WaitingGroup
+	8,   // 220: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
+	205, // 221: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
+	205, // 222: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
+	199, // 223: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
+	204, // 224: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
+	204, // 225: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
+	213, // 226: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
+	211, // 227: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
+	211, // 228: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
+	214, // 229: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
+	212, // 230: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
+	211, // 231: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
+	218, // 232: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
+	268, // 233: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
+	219, // 234: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
+	228, // 235: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
+	229, // 236: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
+	8,   // 237: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
+	225, // 238: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
+	230, // 239: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
+	226, // 240: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
+	227, // 241: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
+	232, // 242: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
+	45,  // 243: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	45,  // 244: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	45,  // 245: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	46,  // 246: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	9,   // 247: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	240, // 248: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
+	240, // 249: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
+	241, // 250: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
+	9,   // 251: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	243, // 252: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	243, // 253: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
+	246, // 254: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
+	240, // 255: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
+	245, // 256: felix.rpc.HTTPRequest.Operation.ids:type_name -> felix.rpc.HTTPRequest.RecordID
+	73,  // 257: felix.rpc.HTTPRequest.Operation.schedule:type_name -> felix.rpc.ScheduleDefinition
+	9,   // 258: felix.rpc.HTTPResult.RecordOutcome.err:type_name -> felix.rpc.Error
+	9,   // 259: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
+	8,   // 260: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	8,   // 261: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	81,  // 262: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	262, // 263: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
+	17,  // 264: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 265: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 266: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	19,  // 267: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 268: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	21,  // 269: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	26,  // 270: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	23,  // 271: felix.rpc.Schemas.Check:input_type -> felix.rpc.SchemaCheck
+	0,   // 272: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	30,  // 273: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 274: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	36,  // 275: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
+	36,  // 276: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
+	38,  // 277: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
+	0,   // 278: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
+	6,   // 279: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	43,  // 280: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 281: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	4,   // 282: felix.rpc.Broker.SchemaRejections:input_type -> felix.rpc.Bytes
+	50,  // 283: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	52,  // 284: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	54,  // 285: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
+	54,  // 286: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
+	56,  // 287: felix.rpc.Actions.Inspect:input_type -> felix.rpc.ActionQuery
+	58,  // 288: felix.rpc.Actions.Apply:input_type -> felix.rpc.ActionChange
+	59,  // 289: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	61,  // 290: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	63,  // 291: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	65,  // 292: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	8,   // 293: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	85,  // 294: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	78,  // 295: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	79,  // 296: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	78,  // 297: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	84,  // 298: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
+	79,  // 299: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
+	79,  // 300: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
+	76,  // 301: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
+	67,  // 302: felix.rpc.Queues.ReadPage:input_type -> felix.rpc.QueuePageQuery
+	69,  // 303: felix.rpc.Queues.ApplyPage:input_type -> felix.rpc.QueuePageUpdate
+	79,  // 304: felix.rpc.Queues.CreateIfEmpty:input_type -> felix.rpc.QueueSeek
+	72,  // 305: felix.rpc.Schedules.ApplyPage:input_type -> felix.rpc.SchedulePageUpdate
+	74,  // 306: felix.rpc.ShareGroups.Subscription:input_type -> felix.rpc.ShareSubscriptionQuery
+	86,  // 307: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	87,  // 308: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 309: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 310: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	88,  // 311: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
+	96,  // 312: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 313: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	91,  // 314: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 315: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 316: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 317: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 318: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 319: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 320: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
+	193, // 321: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
+	195, // 322: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
+	201, // 323: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
+	0,   // 324: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 325: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 326: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 327: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 328: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 329: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 330: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	25,  // 331: felix.rpc.Schemas.Check:output_type -> felix.rpc.SchemaCheckResults
+	33,  // 332: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	31,  // 333: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 334: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	40,  // 335: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
+	40,  // 336: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
+	39,  // 337: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
+	28,  // 338: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
+	44,  // 339: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 340: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	47,  // 341: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	42,  // 342: felix.rpc.Broker.SchemaRejections:output_type -> felix.rpc.SchemaRejectionSummary
+	51,  // 343: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	53,  // 344: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	55,  // 345: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
+	55,  // 346: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
+	57,  // 347: felix.rpc.Actions.Inspect:output_type -> felix.rpc.ActionState
+	0,   // 348: felix.rpc.Actions.Apply:output_type -> felix.rpc.Empty
+	60,  // 349: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	62,  // 350: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	64,  // 351: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 352: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	80,  // 353: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	83,  // 354: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	81,  // 355: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 356: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 357: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 358: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	198, // 359: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
+	0,   // 360: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
+	77,  // 361: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
+	68,  // 362: felix.rpc.Queues.ReadPage:output_type -> felix.rpc.QueuePage
+	70,  // 363: felix.rpc.Queues.ApplyPage:output_type -> felix.rpc.QueuePageResult
+	0,   // 364: felix.rpc.Queues.CreateIfEmpty:output_type -> felix.rpc.Empty
+	71,  // 365: felix.rpc.Schedules.ApplyPage:output_type -> felix.rpc.ScheduleCheckpoint
+	75,  // 366: felix.rpc.ShareGroups.Subscription:output_type -> felix.rpc.ShareSubscription
+	4,   // 367: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 368: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 369: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	90,  // 370: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	89,  // 371: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
+	180, // 372: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 373: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	92,  // 374: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 375: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	93,  // 376: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 377: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	95,  // 378: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 379: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	191, // 380: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
+	194, // 381: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
+	196, // 382: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
+	0,   // 383: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
+	324, // [324:384] is the sub-list for method output_type
+	264, // [264:324] is the sub-list for method input_type
+	264, // [264:264] is the sub-list for extension type_name
+	264, // [264:264] is the sub-list for extension extendee
+	0,   // [0:264] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -20872,7 +21134,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 	if File_internal_rpc_internal_rpcpb_rpc_proto != nil {
 		return
 	}
-	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94].OneofWrappers = []any{
+	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98].OneofWrappers = []any{
 		(*Command_AbandonShard)(nil),
 		(*Command_ActivateSigningKey)(nil),
 		(*Command_AllocateProducerIds)(nil),
@@ -20949,7 +21211,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   265,
+			NumMessages:   269,
 			NumExtensions: 0,
 			NumServices:   20,
 		},
