@@ -213,6 +213,9 @@ func (r *request) explainRejection(err error, page *streamPage, rec client.Recor
 		return r.requiring(err, auth.StreamPublish, auth.StreamObject, page.Namespace, page.Stream.Stream)
 	case rec.Key == nil && config(configCleanup).hasPolicy("compact"):
 		return invalid("The topic is compacted, so every record needs a key. Enter one.")
+	case page.SchemaValidation != nil:
+		return invalid("The topic rejected the record, probably because it validates schema IDs. " +
+			"Choose a schema of the subject that this page names.")
 	case rec.Key == nil:
 		return invalid("The topic rejected the record. A compacted topic needs a key, so enter one, or check the headers.")
 	default:

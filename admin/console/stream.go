@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/admin/kafka"
@@ -24,7 +25,12 @@ type streamPage struct {
 	TailCommand                    string
 
 	EffectiveAge, EffectiveSize string
+
+	Rejections *apitypes.SchemaRejections // nil unless the topic validates schema IDs and the count is known
 }
+
+// LastRejection returns the time of the last of p.Rejections.
+func (p *streamPage) LastRejection() time.Time { return time.UnixMilli(p.Rejections.LastUnixMs) }
 
 func (r *request) loadStream(tab string) (*streamPage, error) {
 	namespace, name := r.namespace(), r.path("stream")
@@ -44,6 +50,10 @@ func (r *request) loadStream(tab string) (*streamPage, error) {
 	}
 	if p.Mirror != "" {
 		p.MayPublish, p.MayGrow, p.MayTrim = false, false, false
+	}
+	if p.SchemaValidation != nil {
+		// The page is useful without the count.
+		_ = r.get(r.namespacePath("streams", name, "schema-rejections")+"?visible=true", &p.Rejections)
 	}
 	p.EffectiveAge, p.EffectiveSize = effectiveLimits(p.Stream)
 	p.TailCommand = tailCommand(r).String()

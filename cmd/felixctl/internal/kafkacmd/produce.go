@@ -34,6 +34,7 @@ type producer struct {
 	window    *sendWindow
 	partition int32          // negative unless all records go to one
 	callbacks sync.WaitGroup // one for each record whose onAck has not returned
+	schemas   schemaRules
 
 	// Only Write and Finish use these.
 	settings   writeSettings
@@ -78,7 +79,7 @@ func (Protocol) NewWriter(
 	}
 	w := &producer{
 		app: a, client: c, acks: acks, window: newSendWindow(), partition: f.Partition, settings: settings,
-		partitions: 1,
+		partitions: 1, schemas: settings.schemas,
 	}
 	if f.Partition < 0 {
 		return w, nil
@@ -99,6 +100,9 @@ func (Protocol) NewWriter(
 func (w *producer) Write(ctx context.Context, r *kgo.Record, line recordio.Line) error {
 	if r.Key == nil && w.settings.compacts { // the server would reject the whole batch, and hide the line
 		return kafka.Wrap("produce to "+w.acks.Topic, kerr.InvalidRecord, "a compacted topic needs a key in every record")
+	}
+	if reason := w.schemas.missingID(w.acks.Topic, r); reason != "" { // likewise
+		return kafka.Wrap("produce to "+w.acks.Topic, kerr.InvalidRecord, reason)
 	}
 	if r.Partition >= 0 {
 		if err := w.checkPartition(ctx, r.Partition); err != nil {
@@ -204,10 +208,15 @@ func (w *producer) onAck(r *kgo.Record, line recordio.Line, err error) {
 		switch { // the client library drops the server's message
 		case errors.Is(err, kerr.PolicyViolation):
 			message = "the topic is over a storage quota, or is a read-only mirror: see felixctl quota ls and mirror ls"
+		case errors.Is(err, kerr.InvalidRecord) && w.schemas.enabled():
+			message = w.schemas.unregisteredID(w.acks.Topic)
 		case errors.Is(err, kerr.InvalidRecord) && slices.ContainsFunc(r.Headers, isDelay):
 			message = "the record is invalid, probably because its delay exceeds nine tenths of the topic's retention: " +
 				"shorten the delay, or run felixctl topic set " + w.acks.Topic + " -c retention.ms=MILLISECONDS " +
 				"-c felix.retention.jobs.bytes=1073741824; the second config keeps unfinished jobs beyond the retention"
+		case errors.Is(err, kerr.InvalidRecord): // the user may not be allowed to read the topic's configs
+			message = "the record is invalid: the topic may require a key, or a schema ID; see felixctl topic describe " +
+				w.acks.Topic
 		case errors.Is(err, kerr.InvalidTimestamp):
 			message = "a timestamp is too far from the server's time: check that it is in milliseconds, or raise the " +
 				"topic's message.timestamp.after.max.ms or message.timestamp.before.max.ms"
@@ -240,6 +249,7 @@ type writeSettings struct {
 	retentionMs    int64 // not positive unless records are deleted by age
 	usesAppendTime bool
 	compacts       bool
+	schemas        schemaRules
 }
 
 func (a *app) writeSettings(ctx context.Context, c *kafka.Client, topic string) (s writeSettings) {
@@ -260,6 +270,7 @@ func (a *app) writeSettings(ctx context.Context, c *kafka.Client, topic string) 
 		s.retentionMs, _ = strconv.ParseInt(values["retention.ms"], 10, 64)
 	}
 	s.compacts = strings.Contains(values["cleanup.policy"], "compact")
+	s.schemas = parseSchemaRules(topic, values)
 	s.partitioner, s.usesAppendTime = values["felix.partitioner"], values["message.timestamp.type"] == "LogAppendTime"
 	return s
 }

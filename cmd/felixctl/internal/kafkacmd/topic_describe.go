@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -32,6 +33,10 @@ type TopicInfo struct {
 	MirrorMark
 
 	DeadLetterRoutes apitypes.DeadLetterRoutes `json:"dead_letter_routes,omitzero"` // absent if unknown
+
+	// These are absent if the topic does not validate schema IDs, or without the control API.
+	SchemaValidation *apitypes.SchemaValidation `json:"schema_validation,omitempty"`
+	SchemaRejections *apitypes.SchemaRejections `json:"schema_rejections,omitempty"`
 }
 
 // PartitionInfo describes one partition in the output of "topic describe". Unknown numbers are -1.
@@ -76,6 +81,7 @@ func (a *app) topicDescribeCommand() *cobra.Command {
 				return err
 			}
 			a.addTiers(ctx, t, &infos[i])
+			a.addSchemaValidation(ctx, t, &infos[i])
 			if *nodes || t.detail == nil {
 				if err := a.addNodes(ctx, t.name, infos[i].Partitions); err != nil && *nodes {
 					a.Warnf("cannot show nodes: %v", err)
@@ -168,6 +174,38 @@ func (a *topicAdmin) addTiers(ctx context.Context, t *topic, info *TopicInfo) {
 	}
 }
 
+// addSchemaValidation describes the schemas that t requires, and the writes that it has rejected.
+func (a *topicAdmin) addSchemaValidation(ctx context.Context, t *topic, info *TopicInfo) {
+	if t.stream == nil || t.stream.SchemaValidation == nil {
+		return
+	}
+	info.SchemaValidation = t.stream.SchemaValidation
+	path := a.control.StreamPath(t.name) + "/schema-rejections?visible=true"
+	if err := a.control.Do(ctx, http.MethodGet, path, nil, &info.SchemaRejections); err != nil {
+		a.Warnf("cannot count the rejected writes: %v", err)
+	}
+}
+
+// schemaFields returns the lines for the results of addSchemaValidation.
+func (info *TopicInfo) schemaFields() (fields [][]string) {
+	if v := info.SchemaValidation; v != nil && v.Key != nil {
+		fields = append(fields, []string{"keys require", "a schema of " + v.Key.String()})
+	}
+	if v := info.SchemaValidation; v != nil && v.Value != nil {
+		fields = append(fields, []string{"values require", "a schema of " + v.Value.String()})
+	}
+	r := info.SchemaRejections
+	if r == nil {
+		return fields
+	}
+	fields = append(fields, []string{"rejected writes", fmt.Sprint(r.Count, " since the brokers started")})
+	if r.Count > 0 {
+		at := time.UnixMilli(r.LastUnixMs).UTC().Format(time.RFC3339)
+		fields = append(fields, []string{"last rejection", at + ": " + r.LastReason})
+	}
+	return fields
+}
+
 // addNodes adds the node name of each partition's leader.
 func (a *topicAdmin) addNodes(ctx context.Context, name cli.StreamName, partitions []PartitionInfo) error {
 	if err := a.requireControl("--nodes"); err != nil {
@@ -217,6 +255,7 @@ func (a *app) printTopic(info TopicInfo, separator bool) error {
 	for _, e := range info.Configs {
 		fields = append(fields, []string{cmp.Or(configLabels[e.Name], e.Name), info.Configs.effective(e)})
 	}
+	fields = append(fields, info.schemaFields()...)
 	for _, r := range info.DeadLetterRoutes.Into {
 		source := cmp.Or(r.Source, "any topic (Kafka group config)")
 		fields = append(fields, []string{"dead letters from", fmt.Sprintf("queue %s on %s", r.Group, source)})
