@@ -296,11 +296,12 @@ func (w *shardWatch) checkShardCount(ctx context.Context, cn *conn) error {
 
 // follow opens the watch and delivers events until it is interrupted.
 func (w *shardWatch) follow(ctx context.Context) error {
-	cn, err := w.c.connectAny(ctx, w.leaderHint, roleEvents, 0)
+	cn, err := w.c.reserveEventConn(ctx, w.leaderHint)
 	w.leaderHint = ""
 	if err != nil {
 		return err
 	}
+	defer cn.subscriptions.Add(-1)
 	id, streams := cn.awaitEventStream()
 	w.request.SubscriptionID = wire.Some(id)
 	started, err := expect[*wire.CacheWatchStarted](cn.roundTrip(ctx, &w.request))

@@ -66,6 +66,8 @@ type Client struct {
 	publishWaiters  sync.Pool // of *waiter
 	responseWaiters sync.Pool // of *responseWaiter
 
+	shares connShares
+
 	ttlExcess atomic.Int64   // a time.Duration; see RateLimiter.restartWindow
 	clustered atomic.Bool    // responses have named more than one node
 	wg        sync.WaitGroup // senders, background dials and discovery; incremented under mu

@@ -43,10 +43,10 @@ type Config struct {
 	// Transport selects QUIC or TCP. Default: TransportAuto.
 	Transport Transport
 	// Connections is the number of connections per server for publishes and requests. Shards are spread across them.
-	// Default: 1.
+	// The client opens more if it publishes to or polls over 256 shards for each. Default: 1.
 	Connections int
-	// SubscriptionsPerConnection is the number of shard subscriptions that share a connection. Default: 64. Maximum:
-	// 512.
+	// SubscriptionsPerConnection is the number of subscribed or watched shards that share a connection. The client opens
+	// as many connections as it needs. Default: 64. Maximum: 512.
 	SubscriptionsPerConnection int
 	// StreamWindowBytes is the flow control window for each subscribed shard. The connection window covers all of
 	// them, so an unread shard never blocks another. Over TCP it is the socket's receive buffer, which only

@@ -288,9 +288,11 @@ func (c *Client) requestOnce(
 	if shard < r.shards {
 		addr = r.owners[shard]
 	}
+	index, release := c.shares.forRequest(m)
+	defer release()
 	seen := map[string]bool{}
 	for range maxRedirects + 1 {
-		cn, err := c.connectAny(ctx, addr, roleRequests, 0)
+		cn, err := c.connectAny(ctx, addr, roleRequests, index)
 		if err != nil {
 			return nil, err
 		}

@@ -147,15 +147,18 @@ func (sw *shardWriter) signal() {
 
 // run opens streams and sends batches on them, reconnecting with backoff, until the publisher closes.
 func (sw *shardWriter) run() {
-	ctx := sw.p.ctx
+	ctx, c := sw.p.ctx, sw.p.c
 	defer sw.shutdown()
-	wait := sw.p.c.newBackoff()
+	wait := c.newBackoff()
 	for sw.waitForBatches(ctx) {
-		rs, err := sw.open(ctx)
+		// Shards are assigned to the configured connections round-robin.
+		index := c.shares.acquire(int(sw.shard)%c.cfg.Connections, c.cfg.Connections)
+		rs, err := sw.open(ctx, index)
 		if err == nil {
 			wait.failures = 0
 			err = sw.runStream(ctx, rs)
 		}
+		c.shares.release(index)
 		if err == nil || ctx.Err() != nil {
 			continue
 		}
@@ -215,9 +218,6 @@ func (sw *shardWriter) isDraining() bool {
 	}
 }
 
-// writersPerConnection limits how many of a publisher's shards share one connection.
-const writersPerConnection = 256
-
 // openTimeout limits one attempt to open a QUIC stream to the shard's leader.
 const openTimeout = 15 * time.Second
 
@@ -232,8 +232,8 @@ func (sw *shardWriter) attemptTimeout(limit time.Duration) time.Duration {
 	return min(limit, max(sw.timeLeftLocked(), minAttemptTimeout))
 }
 
-// open opens a QUIC stream to the shard's leader and obtains a producer ID if necessary.
-func (sw *shardWriter) open(ctx context.Context) (*requestStream, error) {
+// open opens a QUIC stream to the shard's leader and obtains a producer ID if necessary. index selects the connection.
+func (sw *shardWriter) open(ctx context.Context, index int) (*requestStream, error) {
 	ctx, cancel := stall.WithTimeout(ctx, sw.attemptTimeout(openTimeout),
 		&ConnectionError{Addr: sw.p.stream.String(), Err: errDialTimeout})
 	defer cancel()
@@ -259,10 +259,7 @@ func (sw *shardWriter) open(ctx context.Context) (*requestStream, error) {
 		}
 	}
 	sw.leaderAddr = addr
-	// Assign shards to connections round-robin. Very many shards need extra connections because of the QUIC stream
-	// limit.
-	n := c.cfg.Connections
-	cn, err := c.connectAny(ctx, addr, roleRequests, int(sw.shard)%n+n*(int(sw.shard)/(n*writersPerConnection)))
+	cn, err := c.connectAny(ctx, addr, roleRequests, index)
 	if err != nil {
 		return nil, err
 	}
