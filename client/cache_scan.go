@@ -2,64 +2,23 @@ package client
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"slices"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/readahead"
 )
 
-// GetMany returns one entry for each key, in the same order. The keys may be in any shards, which it reads
-// concurrently. Use Transact to read keys at the same instant.
-func (c *Cache) GetMany(ctx context.Context, keys ...string) ([]CacheEntry, error) {
-	return c.readMany(ctx, keys, OpGet)
-}
-
-func (c *Cache) readMany(ctx context.Context, keys []string, read func(key string) CacheOp) ([]CacheEntry, error) {
-	const maxConcurrentReads = 16
-	entries, byShard, r := make([]CacheEntry, len(keys)), map[uint32][]*CacheEntry{}, c.route(ctx)
-	for i, key := range keys {
-		shard := r.shardOf([]byte(key))
-		entries[i].Key, byShard[shard] = key, append(byShard[shard], &entries[i])
-	}
-	reads, ctx := errgroup.WithContext(ctx)
-	reads.SetLimit(maxConcurrentReads)
-	for _, group := range byShard {
-		for chunk := range slices.Chunk(group, wire.MaxCacheSteps) {
-			reads.Go(func() error { return c.fill(ctx, chunk, read) })
-		}
-	}
-	if err := reads.Wait(); err != nil {
-		return nil, err
-	}
-	return entries, nil
-}
-
-// fill reads entries that are probably in one shard.
-func (c *Cache) fill(ctx context.Context, entries []*CacheEntry, read func(key string) CacheOp) (err error) {
-	if len(entries) == 1 {
-		*entries[0], _, err = c.do(ctx, read(entries[0].Key))
-		return err
-	}
-	ops := make([]CacheOp, len(entries))
-	for i, e := range entries {
-		ops[i] = read(e.Key)
-	}
-	res, err := c.Transact(ctx, ops...)
-	if e, ok := errors.AsType[*Error](err); ok && e.Code == CodeInvalidRequest {
-		// The values are too large for one response, or the route is out of date.
-		if err := c.fill(ctx, entries[:len(entries)/2], read); err != nil {
-			return err
-		}
-		return c.fill(ctx, entries[len(entries)/2:], read)
-	}
-	for i, e := range res.Entries {
-		*entries[i] = e
-	}
-	return err
-}
+// These limit the memory of a scan. A server returns at most wire.MaxTransactionBytes for one transaction. A shard's
+// first page needs one, and a later page at most four.
+const (
+	// maxShardsAhead limits the shards whose first pages are read while the caller is busy with an earlier shard.
+	maxShardsAhead = 16
+	// largeValuesPerRead limits the values that are read at once if they do not fit in a transaction.
+	largeValuesPerRead = 64
+)
 
 // ScanOptions configures Cache.Scan.
 type ScanOptions struct {
@@ -68,20 +27,15 @@ type ScanOptions struct {
 }
 
 // Scan iterates over the entries whose keys start with prefix, shard by shard and in byte order within each. It is not
-// a snapshot: a key that exists throughout is returned exactly once, and any other at most once. An error ends it.
+// a snapshot: a key that exists throughout is returned exactly once, and any other at most once. It reads ahead, so an
+// entry may not reflect a change that was made during the scan. An error ends it.
 func (c *Cache) Scan(ctx context.Context, prefix string, o ScanOptions) iter.Seq2[CacheEntry, error] {
 	return func(yield func(CacheEntry, error) bool) {
-		m := wire.CacheCall{CacheStep: wire.CacheStep{Key: prefix}}
-		shards, err := c.Shards(ctx)
-		for err == nil && int(m.Shard) < shards {
-			var page []CacheEntry
-			page, err = c.scanPage(ctx, &m, o)
-			for _, e := range page {
-				if e.Exists && !yield(e, nil) {
-					return
-				}
-			}
+		s := &cacheScan{cache: c, prefix: prefix, keysOnly: o.KeysOnly, op: wire.OpScan, read: OpGet, yield: yield}
+		if o.Counters {
+			s.op, s.read = wire.OpCounterScan, OpCounter
 		}
+		err := s.run(ctx)
 		if isNoShard(err) {
 			err = errCacheResized(c.scope)
 		}
@@ -91,29 +45,116 @@ func (c *Cache) Scan(ctx context.Context, prefix string, o ScanOptions) iter.Seq
 	}
 }
 
-// scanPage reads the page that m starts, and advances m to the next one.
-func (c *Cache) scanPage(ctx context.Context, m *wire.CacheCall, o ScanOptions) ([]CacheEntry, error) {
-	const valuesPerPage = 64 // limits the memory for large values
-	read := OpGet
-	m.Op = wire.OpScan
-	if o.Counters {
-		m.Op, read = wire.OpCounterScan, OpCounter
-	} else if !o.KeysOnly {
-		m.Limit = valuesPerPage
-	}
-	res, err := c.call(ctx, m, true)
+// cacheScan is one iteration of Cache.Scan.
+type cacheScan struct {
+	cache    *Cache
+	prefix   string
+	keysOnly bool
+	op       wire.CacheOp
+	read     func(key string) CacheOp
+	yield    func(CacheEntry, error) bool
+}
+
+// scanPage is a run of keys in one shard.
+type scanPage struct {
+	shard  int
+	chunks []scanChunk
+	next   string // the first key of the next page, or empty after the shard's last one
+}
+
+// scanChunk holds the keys for one transaction.
+type scanChunk struct {
+	keys    []string
+	entries []CacheEntry // nil if the values did not fit
+}
+
+func (s *cacheScan) run(ctx context.Context) error {
+	shards, err := s.cache.Shards(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	if m.Start = res.Next; m.Start == "" {
-		m.Shard++
+	readFirst := func(ctx context.Context, shard int) (scanPage, error) { return s.readPage(ctx, shard, "") }
+	for page, err := range readahead.Each(ctx, shards, maxShardsAhead, readFirst) {
+		if err != nil {
+			return err
+		}
+		if more, err := s.yieldShard(ctx, page); !more {
+			return err
+		}
 	}
-	if !o.KeysOnly {
-		return c.readMany(ctx, res.Keys, read)
+	return nil
+}
+
+// yieldShard yields a shard's entries, given its first page. It reports whether the scan continues.
+func (s *cacheScan) yieldShard(ctx context.Context, page scanPage) (more bool, err error) {
+	for {
+		for _, chunk := range page.chunks {
+			if more, err := s.yieldChunk(ctx, chunk); !more {
+				return false, err
+			}
+		}
+		if page.next == "" {
+			return true, nil
+		}
+		if page, err = s.readPage(ctx, page.shard, page.next); err != nil {
+			return false, err
+		}
 	}
-	page := make([]CacheEntry, len(res.Keys))
-	for i, key := range res.Keys {
-		page[i] = CacheEntry{Key: key, Exists: true}
+}
+
+func (s *cacheScan) yieldChunk(ctx context.Context, chunk scanChunk) (more bool, err error) {
+	if ctx.Err() != nil { // pages that were read ahead must not delay a cancellation
+		return false, context.Cause(ctx)
 	}
-	return page, nil
+	if chunk.entries != nil {
+		return s.yieldExisting(chunk.entries), nil
+	}
+	for keys := range slices.Chunk(chunk.keys, largeValuesPerRead) {
+		entries, err := s.cache.readMany(ctx, keys, s.read)
+		if err != nil || !s.yieldExisting(entries) {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+func (s *cacheScan) yieldExisting(entries []CacheEntry) (more bool) {
+	for _, e := range entries {
+		if e.Exists && !s.yield(e, nil) {
+			return false
+		}
+	}
+	return true
+}
+
+// readPage lists the keys of a shard from start on, and reads those of their values that are small. It may be called
+// concurrently.
+func (s *cacheScan) readPage(ctx context.Context, shard int, start string) (scanPage, error) {
+	m := wire.CacheCall{CacheStep: wire.CacheStep{Op: s.op, Key: s.prefix}, Shard: uint32(shard), Start: start}
+	if start == "" && !s.keysOnly {
+		m.Limit = wire.MaxCacheSteps
+	}
+	res, err := s.cache.call(ctx, &m, true)
+	if err != nil {
+		return scanPage{}, err
+	}
+	page := scanPage{shard: shard, next: res.Next}
+	for keys := range slices.Chunk(res.Keys, wire.MaxCacheSteps) {
+		page.chunks = append(page.chunks, scanChunk{keys: keys})
+	}
+	var reads errgroup.Group
+	for i := range page.chunks {
+		chunk := &page.chunks[i]
+		if s.keysOnly {
+			for _, key := range chunk.keys {
+				chunk.entries = append(chunk.entries, CacheEntry{Key: key, Exists: true})
+			}
+			continue
+		}
+		reads.Go(func() (err error) {
+			chunk.entries, err = s.cache.readTogether(ctx, chunk.keys, s.read)
+			return err
+		})
+	}
+	return page, reads.Wait()
 }
