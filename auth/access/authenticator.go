@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/xdg-go/scram"
@@ -45,6 +46,9 @@ type Authenticator struct {
 	Static            StaticPasswords
 	DefaultTenant     string
 	DistinguishedName bool // a certificate's whole subject is the user name
+
+	// fullAccess maps tenants to their *auth.Grants for Client.FullAccess. Only the node's settings name such tenants.
+	fullAccess sync.Map
 }
 
 // attempt parses a user name, which is "TENANT/NAME" or a name in the default tenant.

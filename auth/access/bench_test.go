@@ -2,6 +2,8 @@ package access
 
 import (
 	"fmt"
+	"net/http"
+	"net/netip"
 	"testing"
 	"time"
 
@@ -69,4 +71,26 @@ func newLoginFixture(b testing.TB, groups int) (*fixture, string) {
 		b.Fatal(err)
 	}
 	return f, token
+}
+
+// BenchmarkHTTPAuthenticate compares an anonymous request with one that has a token.
+func BenchmarkHTTPAuthenticate(b *testing.B) {
+	f, token := newLoginFixture(b, 0)
+	verifier, err := f.NewVerifier(auth.AudienceBroker)
+	if err != nil {
+		b.Fatal(err)
+	}
+	users := &Authenticator{Image: f.Image, Users: f.Authority, Tokens: verifier}
+	a := NewHTTPAuthenticator(users, HTTPListener{AnonymousTenant: "t"})
+	for name, header := range map[string]http.Header{"anonymous": {}, "token": {"Authorization": {"Bearer " + token}}} {
+		b.Run(name, func(b *testing.B) {
+			r := &http.Request{Header: header}
+			b.ReportAllocs()
+			for b.Loop() {
+				if _, _, err := a.Authenticate(r, netip.IPv6Loopback()); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
 }

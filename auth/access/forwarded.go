@@ -47,7 +47,7 @@ func (f *Forwarded) Identify(ctx context.Context, tenant string, c metadata.Clie
 	if err != nil {
 		return nil, err
 	}
-	return id.withGrants(from), nil
+	return f.Authenticator.withGrants(&id, from), nil
 }
 
 // verifyChain repeats the checks of a TLS handshake, except that the client holds the private key.

@@ -80,15 +80,25 @@ func (a *HTTPAuthenticator) Authenticate(
 		return claimed, metadata.ClientCredential{}, err
 	}
 	id.Credential.Address = from.String()
-	return id.withGrants(from), id.Credential, nil
+	return a.users.withGrants(&id, from), id.Credential, nil
 }
 
 // withGrants returns the identity at an address. It turns FullAccess into grants.
-func (id *Client) withGrants(from netip.Addr) *auth.Identity {
+func (v *Authenticator) withGrants(id *Client, from netip.Addr) *auth.Identity {
 	who := id.Source
 	if id.FullAccess {
-		all := auth.Permission{Action: auth.TenantManage, Object: auth.Object{Kind: auth.TenantObject, Tenant: who.Tenant}}
-		who.Grants = auth.NewGrants(who.Tenant, auth.Expand([]auth.Permission{all}))
+		who.Grants = v.fullAccessTo(who.Tenant)
 	}
 	return who.From(from)
+}
+
+// fullAccessTo returns the grants of tenant.manage, which depend only on the tenant's name.
+func (v *Authenticator) fullAccessTo(tenant string) *auth.Grants {
+	cached, ok := v.fullAccess.Load(tenant)
+	if !ok {
+		all := auth.Permission{Action: auth.TenantManage, Object: auth.Object{Kind: auth.TenantObject, Tenant: tenant}}
+		cached, _ = v.fullAccess.LoadOrStore(tenant, auth.NewGrants(tenant, auth.Expand([]auth.Permission{all})))
+	}
+	grants, _ := cached.(*auth.Grants)
+	return grants
 }
