@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/http"
 	"strconv"
+	"strings"
 
 	"github.com/felixlog/felix/admin/backup"
 	"github.com/felixlog/felix/auth"
@@ -28,6 +29,14 @@ func backupRoutes() []route {
 				{name: "limit", description: "End offset. The default, 0, is no limit.", schema: object{"type": "integer"}},
 			},
 			responses: responses, extraErrors: []int{http.StatusServiceUnavailable},
+		},
+		{
+			method: http.MethodGet, path: "/v1/backup/probes", auth: authAnyTenant, perm: perm,
+			summary: "Check which logs have no new records, for a backup", handle: getBackupProbes,
+			query: []parameter{{
+				name: "logs", description: "Up to 100 of TOPIC/LOG:END, separated by commas.", schema: object{"type": "string"},
+			}},
+			responses: responses, extraErrors: []int{http.StatusBadRequest},
 		},
 		{
 			method: http.MethodGet, path: "/v1/backup/cut", auth: authAnyTenant, perm: perm,
@@ -76,6 +85,27 @@ func getBackupLog(c *call) (response, error) {
 		return response{}, badRequest("limit must be an offset")
 	}
 	return backupResponse(c.server.opts.Backup.Read(c.ctx, id, ids.Offset(from), ids.Offset(limit)))
+}
+
+func getBackupProbes(c *call) (response, error) {
+	if err := c.authorizeBackup(); err != nil {
+		return response{}, err
+	}
+	logs, err := c.query("logs")
+	if err != nil {
+		return response{}, err
+	}
+	var probes []backup.Probe
+	for text := range strings.FieldsFuncSeq(logs, func(r rune) bool { return r == ',' }) {
+		p, err := backup.ParseProbe(text)
+		if err != nil {
+			return response{}, badRequest("%s", err)
+		}
+		if probes = append(probes, p); len(probes) > backup.MaxProbes {
+			return response{}, badRequest("a request can probe at most %d logs", backup.MaxProbes)
+		}
+	}
+	return backupResponse(backup.RunProbes(c.ctx, c.server.opts.Backup, probes))
 }
 
 func getBackupCut(c *call) (response, error) {

@@ -36,3 +36,16 @@ func TestBackupErrors(t *testing.T) {
 		}
 	}
 }
+
+func TestBackupProbesAreValidated(t *testing.T) {
+	r := newFixture(t, func(o *Options) { o.Backup = fakeBackupSource{} })
+	const path = "/v1/backup/probes?logs="
+	log := metadata.GroupsTopicID.String() + "/0"
+	for logs, status := range map[string]int{
+		strings.Repeat(log+":1,", backup.MaxProbes):   http.StatusOK,
+		strings.Repeat(log+":1,", backup.MaxProbes+1): http.StatusBadRequest,
+		log: http.StatusBadRequest, log + ":-1": http.StatusBadRequest, "x:1": http.StatusBadRequest,
+	} {
+		r.expect(status, http.MethodGet, path+logs, r.operatorToken(), "")
+	}
+}

@@ -109,6 +109,7 @@ var endpoints = map[string]endpoint{
 		exists: "https:%2F%2Fidp.example", missing: "x", perm: permOperator, ok: 204, absent: 404,
 	},
 	"GET /v1/backup/metadata": {perm: permOperator, alsoPerm: permNodeManage, ok: 200},
+	"GET /v1/backup/probes":   {perm: permOperator, alsoPerm: permNodeManage, ok: 200},
 	"GET /v1/backup/cut":      {perm: permOperator, alsoPerm: permNodeManage, ok: 200},
 	"GET /v1/backup/logs/{topic}/{log}": {
 		exists: "01000000-0000-0000-0000-000000000000 0", missing: "x 0", perm: permNodeManage, alsoPerm: permOperator,
@@ -131,7 +132,8 @@ var endpoints = map[string]endpoint{
 		exists: "ns", missing: "n9", perm: permNS, ok: 204, absent: 404,
 	},
 
-	"GET /v1/tenants/{tenant}/streams": {ok: 200},
+	"GET /v1/tenants/{tenant}/streams":      {ok: 200},
+	"GET /v1/tenants/{tenant}/queue-groups": {ok: 200},
 	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams": {
 		exists: "ns", missing: "n2", perm: permStream, ok: 200, absent: 404,
 	},

@@ -195,7 +195,7 @@ func (r *fixture) sendTo(h http.Handler, req *http.Request) testResponse {
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, req)
 	out := testResponse{status: w.Code, header: w.Header(), text: strings.TrimSpace(w.Body.String())}
-	if out.text != "" {
+	if out.text != "" && w.Header().Get("Content-Type") != "application/octet-stream" {
 		var to any = &out.body
 		if strings.HasPrefix(out.text, "[") {
 			to = &out.list

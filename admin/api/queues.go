@@ -30,6 +30,7 @@ func queueRoutes() []route {
 	const stream = "/v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}"
 	const path = stream + "/queue-groups"
 	return []route{
+		queueListRoute(),
 		{
 			method: http.MethodGet, path: stream + "/dead-letter-routes",
 			auth: authPathTenant, perm: "stream.manage on the stream",
@@ -80,16 +81,20 @@ func listQueueGroups(c *call) (response, error) {
 	}
 	key := func(g apitypes.QueueGroup) []string { return []string{strconv.Itoa(g.Shard), g.Group} }
 	read := func(shard ids.ShardID, after string, _ int) ([]apitypes.QueueGroup, error) {
-		groups, err := c.server.opts.Queues.Groups(c.ctx, shard)
-		for i, g := range groups {
-			groups[i].Ordered = !c.deniedGroupConfigs(g.Group) &&
-				metadata.QueueOrderOf(c.image, t, g.Group) == metadata.OrderKey
-		}
-		return slices.DeleteFunc(groups, func(g apitypes.QueueGroup) bool {
-			return g.Group <= after || !c.mayViewGroup(t, g.Group)
-		}), err
+		groups, err := c.visibleGroups(c.ctx, t, shard)
+		return slices.DeleteFunc(groups, func(g apitypes.QueueGroup) bool { return g.Group <= after }), err
 	}
 	return listQueueState(c, t, "queue-groups", key, read)
+}
+
+// visibleGroups returns the groups of a shard of t that the caller may view.
+func (c *call) visibleGroups(ctx context.Context, t *metadata.Topic, shard ids.ShardID) ([]apitypes.QueueGroup, error) {
+	groups, err := c.server.opts.Queues.Groups(ctx, shard)
+	for i, g := range groups {
+		groups[i].Ordered = !c.deniedGroupConfigs(g.Group) &&
+			metadata.QueueOrderOf(c.image, t, g.Group) == metadata.OrderKey
+	}
+	return slices.DeleteFunc(groups, func(g apitypes.QueueGroup) bool { return !c.mayViewGroup(t, g.Group) }), err
 }
 
 func listDeadLetters(c *call) (response, error) {
@@ -148,7 +153,7 @@ func listQueueState[T any](
 		after = p.after[1]
 	}
 	if c.server.opts.Queues == nil {
-		return response{}, newError(http.StatusServiceUnavailable, codeUnavailable, "this server does not list queues")
+		return response{}, errNoQueueLister
 	}
 	var items []T
 	for ; t.Durable && shard < len(t.Partitions) && len(items) <= p.limit; shard, after = shard+1, "" {
@@ -160,8 +165,7 @@ func listQueueState[T any](
 			return response{}, err
 		}
 		if err != nil {
-			return response{}, newError(http.StatusServiceUnavailable, codeUnavailable,
-				"cannot read the queues of shard %d: %s", shard, errcode.ClientMessage(err))
+			return response{}, errUnreadableQueues(shard, err)
 		}
 		items = append(items, more...)
 	}

@@ -126,19 +126,32 @@ func listStreams(c *call) (response, error) {
 
 // listTenantStreams lists the streams of all namespaces that the caller may use or manage, by topic name.
 func listTenantStreams(c *call) (response, error) {
+	p, visible, err := c.tenantStreams("tenant-streams")
+	if err != nil {
+		return response{}, err
+	}
+	return ok(paginate(p, visible, func(n namedTopic) []string { return []string{n.name} },
+		func(n namedTopic) any { return c.streamOf(n.topic) })), nil
+}
+
+// namedTopic is a topic with its full name.
+type namedTopic struct {
+	name  string
+	topic *metadata.Topic
+}
+
+// tenantStreams parses the search and the page of a request. It returns the matching streams after the cursor that the
+// caller may see, in the order of their full names.
+func (c *call) tenantStreams(kind string) (page, iter.Seq[namedTopic], error) {
 	search, err := c.query("search")
 	if err != nil {
-		return response{}, err
+		return page{}, nil, err
 	}
-	p, err := c.parsePage("tenant-streams", 1)
+	p, err := c.parsePage(kind, 1)
 	if err != nil {
-		return response{}, err
+		return page{}, nil, err
 	}
 	// The image is ordered by namespace, which would list every topic without a prefix under "default".
-	type namedTopic struct {
-		name  string
-		topic *metadata.Topic
-	}
 	var found []namedTopic
 	tenant, grants, search := c.params["tenant"], c.identity.Grants, strings.ToLower(search)
 	c.image.TopicsOf(tenant, func(t *metadata.Topic) bool {
@@ -148,15 +161,13 @@ func listTenantStreams(c *call) (response, error) {
 		return true
 	})
 	slices.SortFunc(found, func(a, b namedTopic) int { return strings.Compare(a.name, b.name) })
-	allowed := filter(itemsAfter(found, p, func(n namedTopic) string { return n.name }), func(n namedTopic) bool {
+	return p, filter(itemsAfter(found, p, func(n namedTopic) string { return n.name }), func(n namedTopic) bool {
 		t := n.topic
 		if grants.DeniedTopic(auth.KafkaDescribe, t.Namespace, t.Name) {
 			return false
 		}
 		return grants.Allowed(auth.StreamManage, tenant, t.Namespace, t.Name) || c.mayUseStream(t.Namespace, t.Name)
-	})
-	return ok(paginate(p, allowed, func(n namedTopic) []string { return []string{n.name} },
-		func(n namedTopic) any { return c.streamOf(n.topic) })), nil
+	}), nil
 }
 
 // streamsAfter iterates, in name order, over a namespace's streams after p's cursor.

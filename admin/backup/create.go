@@ -333,15 +333,18 @@ func (c *creation) copyToCut(ctx context.Context, copies map[LogID]*Log) error {
 
 // copyLogs adds or extends a copy of each log in copies. The copy is nil if its topic has been deleted.
 func (c *creation) copyLogs(ctx context.Context, list []LogID, unit string, copies map[LogID]*Log, cut Cut) error {
+	if cut.Ends == nil { // otherwise the list has only logs with new records
+		var err error
+		if list, err = c.copyUnchanged(ctx, list, unit, copies); err != nil {
+			return err
+		}
+	}
 	logs := make([]*Log, len(list))
 	err := c.Each(ctx, len(list), unit, func(ctx context.Context, i int) (err error) {
-		id, previous := list[i], c.previous[list[i]]
-		if l := copies[id]; l != nil {
-			previous = *l
-		}
-		logs[i], err = c.copyLog(ctx, id, previous, cut)
+		id := list[i]
+		logs[i], err = c.copyLog(ctx, c.source.Read, id, c.latestCopy(id, copies), cut)
 		for attempt := 1; attempt < maxAttempts && errors.Is(err, errOutdated); attempt++ {
-			logs[i], err = c.copyLog(ctx, id, Log{}, cut)
+			logs[i], err = c.copyLog(ctx, c.source.Read, id, Log{}, cut)
 		}
 		if err != nil {
 			return fmt.Errorf("copy %s: %w", c.describe(id), err)
@@ -354,11 +357,19 @@ func (c *creation) copyLogs(ctx context.Context, list []LogID, unit string, copi
 	return err
 }
 
+// latestCopy returns the copy of a log from an earlier pass or backup. It is empty if there is none.
+func (c *creation) latestCopy(id LogID, copies map[LogID]*Log) Log {
+	if l := copies[id]; l != nil {
+		return *l
+	}
+	return c.previous[id]
+}
+
 // copyLog brings the copy l, which may be empty, up to the cut if possible, and otherwise up to date. It returns
 // errOutdated if it must start over.
-func (c *creation) copyLog(ctx context.Context, id LogID, l Log, cut Cut) (*Log, error) {
+func (c *creation) copyLog(ctx context.Context, source logReader, id LogID, l Log, cut Cut) (*Log, error) {
 	var head Head
-	producers, err := c.read(ctx, id, ids.NoOffset, 0, &head)
+	producers, err := source.read(ctx, id, ids.NoOffset, 0, &head)
 	if err != nil || head.Deleted {
 		return nil, err
 	}
@@ -395,18 +406,18 @@ func (c *creation) copyLog(ctx context.Context, id LogID, l Log, cut Cut) (*Log,
 	if head.Base == target {
 		return &l, nil // there is nothing to copy, and a read with a target of 0 would have no limit
 	}
-	return &l, c.extend(ctx, &l, target)
+	return &l, c.extend(ctx, source, &l, target)
 }
 
 // extend appends chunks to l until it ends at or after target. It reads at least once, to compare l with the log.
 //
 // It reads the next chunk while it stores the previous one, so that neither link is idle. It holds at most two chunks.
-func (c *creation) extend(ctx context.Context, l *Log, target ids.Offset) error {
+func (c *creation) extend(ctx context.Context, source logReader, l *Log, target ids.Offset) error {
 	puts, ctx := errgroup.WithContext(ctx)
 	puts.SetLimit(1)
 	chunks := l.Chunks // only one put runs at a time
 	var failed error
-	err := c.readChunks(ctx, l, target, func(batches []byte, isWhole bool) {
+	err := source.readChunks(ctx, l, target, func(batches []byte, isWhole bool) {
 		state := *l
 		puts.Go(func() error {
 			if failed != nil {
@@ -433,13 +444,13 @@ func (c *creation) extend(ctx context.Context, l *Log, target ids.Offset) error 
 //
 // isWhole is false while the copy lacks the replacements of records that compaction has removed. A later backup must
 // not extend such a copy: after a rollback of the cluster, it would have neither the records nor their replacements.
-func (c *creation) readChunks(
+func (source logReader) readChunks(
 	ctx context.Context, l *Log, target ids.Offset, store func(batches []byte, isWhole bool),
 ) error {
 	empty, supersededBelow := len(l.Chunks) == 0, ids.Offset(0)
 	for more := true; more; more = l.End < target {
 		var r Range
-		batches, err := c.read(ctx, l.ID, l.End, target, &r)
+		batches, err := source.read(ctx, l.ID, l.End, target, &r)
 		switch {
 		case err != nil:
 			return err
@@ -473,8 +484,11 @@ func (l *Log) canContinue(r *Range) bool {
 	return !diverged && !missedTombstones
 }
 
-func (c *creation) read(ctx context.Context, id LogID, from, limit ids.Offset, header any) ([]byte, error) {
-	b, err := c.source.Read(ctx, id, from, limit)
+// logReader is Source.Read, or a replay of its responses.
+type logReader func(ctx context.Context, id LogID, from, limit ids.Offset) ([]byte, error)
+
+func (source logReader) read(ctx context.Context, id LogID, from, limit ids.Offset, header any) ([]byte, error) {
+	b, err := source(ctx, id, from, limit)
 	if err != nil {
 		return nil, err
 	}

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"maps"
-	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -21,7 +20,7 @@ import (
 )
 
 const (
-	// queueStreamsPerPage limits the streams that an unsorted list of queues queries. There is no index of queue groups.
+	// queueStreamsPerPage limits the streams whose queues an unsorted list shows.
 	queueStreamsPerPage = 100
 	maxQueueProblems    = 10
 )
@@ -179,49 +178,49 @@ func (q queue) Sample() map[string]int64 {
 
 type queueList struct {
 	Queues     []queue
-	Streams    int      // the number that were queried
-	Denied     int      // the number of those that the user may not manage
-	Problems   []string // for the others that could not be queried
+	Denied     int      // the number of streams that the user may not manage
+	Problems   []string // for the streams whose queues could not be read
 	NextCursor string
 }
 
 func loadQueues(r *request) (_ any, err error) {
-	var streams apitypes.Page[apitypes.Stream]
-	if r.isSorted() {
-		streams.Items, err = r.allStreams(r.value("stream"))
+	var (
+		streams apitypes.Page[apitypes.StreamQueues]
+		list    queueList
+	)
+	if path := r.tenantPath("queue-groups"); r.isSorted() {
+		restore := r.limitTimeTo(sortTimeout)
+		streams.Items, err = getAll[apitypes.StreamQueues](r, path, "search", r.value("stream"))
+		if err != nil && errors.Is(r.ctx.Err(), context.DeadlineExceeded) {
+			list.Problems = []string{"Some queues could not be read in time, and are missing. Search for fewer topics."}
+			err = nil
+		}
+		restore()
 	} else {
 		query := url.Values{"limit": {strconv.Itoa(queueStreamsPerPage)}, "search": {r.value("stream")}}
-		err = r.getPage(r.tenantPath("streams"), query, &streams)
+		err = r.getPage(path, query, &streams)
 	}
 	if err != nil {
 		return nil, err
 	}
-	list := queueList{Streams: len(streams.Items), NextCursor: streams.NextCursor}
-	found, errs := make([][]queue, len(streams.Items)), make([]error, len(streams.Items))
-	restore := r.limitTimeTo(sortTimeout)
-	inParallel(streams.Items, func(i int, s apitypes.Stream) {
-		if errs[i] = r.ctx.Err(); errs[i] == nil {
-			found[i], errs[i] = r.queuesOf(s)
-		}
-	})
-	restore()
 	omitted := 0
-	for i, err := range errs {
+	for _, s := range streams.Items {
 		switch {
-		case err == nil:
-		case statusOf(err) == http.StatusForbidden:
+		case s.Denied:
 			list.Denied++
-		case len(list.Problems) == maxQueueProblems || errors.Is(err, context.DeadlineExceeded):
+		case s.Error == "":
+			list.Queues = append(list.Queues, queuesOf(s)...)
+		case len(list.Problems) == maxQueueProblems:
 			omitted++
 		default:
-			list.Problems = append(list.Problems, nameOf(streams.Items[i])+": "+err.Error())
+			list.Problems = append(list.Problems, ids.StreamName(s.Namespace, s.Stream)+": "+s.Error)
 		}
 	}
 	if omitted > 0 {
-		list.Problems = append(list.Problems, "The queues of "+plural(int64(omitted), "topic")+
-			" could not be read in time, and are missing. Search for fewer topics.")
+		list.Problems = append(list.Problems, "The queues of "+plural(int64(omitted), "more topic")+" could not be read.")
 	}
-	if list.Queues = slices.Concat(found...); r.isSorted() {
+	list.NextCursor = streams.NextCursor
+	if r.isSorted() {
 		list.Queues, list.NextCursor = largestFirst(r, list.Queues, func(q queue) int64 { return q.Total().Lag })
 	}
 	return list, nil
@@ -263,12 +262,8 @@ func getAll[T any](r *request, path string, pairs ...string) (items []T, _ error
 	}
 }
 
-func (r *request) queuesOf(s apitypes.Stream) (queues []queue, _ error) {
-	shards, err := getAll[apitypes.QueueGroup](r,
-		r.tenantPath("namespaces", s.Namespace, "streams", s.Stream, "queue-groups"))
-	if err != nil {
-		return nil, err
-	}
+func queuesOf(s apitypes.StreamQueues) (queues []queue) {
+	shards := s.Groups
 	slices.SortStableFunc(shards, func(a, b apitypes.QueueGroup) int { return strings.Compare(a.Group, b.Group) })
 	for i, shard := range shards {
 		if i == 0 || shards[i-1].Group != shard.Group {
@@ -277,7 +272,7 @@ func (r *request) queuesOf(s apitypes.Stream) (queues []queue, _ error) {
 		last := &queues[len(queues)-1]
 		last.Shards = append(last.Shards, shard)
 	}
-	return queues, nil
+	return queues
 }
 
 func (r *request) queueStream() client.Stream {

@@ -123,6 +123,10 @@ func (s *simulation) Read(_ context.Context, _ backup.LogID, from, limit ids.Off
 	return Export(s.log, s.term, s.committed, from, limit, 200)
 }
 
+func (s *simulation) Probe(ctx context.Context, probes []backup.Probe) ([]byte, error) {
+	return backup.RunProbes(ctx, s, probes)
+}
+
 func (s *simulation) Cut(context.Context) ([]byte, error) {
 	if s.bursts > 0 {
 		s.append(2)

@@ -31,9 +31,9 @@ func TestListReturnsToItsFirstPageWhenTheLastOneEmpties(t *testing.T) {
 	}
 
 	// The lists of the REST API have opaque cursors.
-	node.CreateStream("zebras", 1)
-	cursor := page{body: string(node.CallAPI(http.MethodGet, "/v1/tenants/default/streams?limit=1", nil))}.href(`"next_cursor": ?"(.*?)"`)
-	b.get("/queues?cursor="+cursor).want(http.StatusOK, "No queue groups on this page", "First page")
+	testutil.Must(t, connect(t, node).Queue(node.CreateStream("zebras", 1), "stripes").Join(t.Context(), 0))
+	cursor := page{body: string(node.CallAPI(http.MethodGet, "/v1/tenants/default/queue-groups?limit=1", nil))}.href(`"next_cursor": ?"(.*?)"`)
+	b.get("/queues?cursor="+cursor).want(http.StatusOK, ">stripes<", "First page").without(">g<")
 	node.CallAPI(http.MethodDelete, streamsPath+"/zebras", nil)
 	b.get("/queues?cursor="+cursor).want(http.StatusOK, ">g<").without("First page")
 }

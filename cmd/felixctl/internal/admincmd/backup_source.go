@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,6 +36,19 @@ func (s *backupSource) Metadata(ctx context.Context) ([]byte, error) {
 // Read implements backup.Source.
 func (s *backupSource) Read(ctx context.Context, id backup.LogID, from, limit ids.Offset) ([]byte, error) {
 	return s.get(ctx, fmt.Sprintf("/v1/backup/logs/%s?from=%d&limit=%d", id, from, limit))
+}
+
+// Probe implements backup.Prober.
+func (s *backupSource) Probe(ctx context.Context, probes []backup.Probe) ([]byte, error) {
+	logs := make([]string, len(probes))
+	for i, p := range probes {
+		logs[i] = p.String()
+	}
+	body, err := s.get(ctx, "/v1/backup/probes?logs="+strings.Join(logs, ","))
+	if e, ok := errors.AsType[*cli.APIError](err); ok && e.Status == http.StatusNotFound {
+		return nil, errors.ErrUnsupported // the server runs 0.3.0
+	}
+	return body, err
 }
 
 // Cut implements backup.Source.

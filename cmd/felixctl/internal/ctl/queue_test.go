@@ -388,7 +388,8 @@ func TestQueueCommandsDoNotWaitForEachDistantPartition(t *testing.T) {
 		run(cli.ExitOK, "produce jobs a --partition 0")
 		memnet.Of(t).SetLatency(roundTrip / 2)
 		for _, command := range []string{
-			"poll jobs g", "describe jobs g", "seek jobs g latest --yes --force", "delete jobs g --yes --force",
+			"poll jobs g", "describe jobs g", "jobs jobs g", "dead-letters jobs g", "seek jobs g latest --yes --force",
+			"delete jobs g --yes --force",
 		} {
 			began := time.Now()
 			if run(cli.ExitOK, "queue "+command); time.Since(began) >= partitions*roundTrip {

@@ -1,16 +1,11 @@
 package nativecmd
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net/http"
-	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -34,106 +29,6 @@ func (a *app) withControlAPI(
 		return work(cmd.Context(), c, args)
 	}
 	return cmd
-}
-
-// QueueSummary is one entry in the output of "queue ls".
-type QueueSummary struct {
-	Topic        string   `json:"topic"`
-	Group        string   `json:"group"`
-	Lag          int64    `json:"lag"`
-	OldestUnixMs int64    `json:"oldest_unix_ms,omitempty"`
-	InFlight     int      `json:"in_flight"`
-	ToRetry      int      `json:"to_retry"`
-	DeadLetters  int      `json:"dead_letters"`
-	Waiting      int      `json:"waiting"`
-	Blocked      int      `json:"blocked"`
-	Removed      int64    `json:"removed"`
-	Warnings     []string `json:"warnings,omitempty"`
-}
-
-// formatAge formats the age of a timestamp, which is 0 if there is none.
-func formatAge(unixMs int64) string {
-	if unixMs == 0 {
-		return "-"
-	}
-	return max(time.Since(time.UnixMilli(unixMs)), 0).Round(time.Second).String()
-}
-
-// queuesOf returns a stream's queues by group.
-func queuesOf(ctx context.Context, c *cli.ControlClient, name cli.StreamName) (map[string]QueueSummary, error) {
-	queues := map[string]QueueSummary{}
-	for g, err := range cli.ListItems[apitypes.QueueGroup](ctx, c, c.StreamPath(name)+"/queue-groups", nil) {
-		if err != nil {
-			return nil, cli.WithOp("list the queues of "+name.String(), err)
-		}
-		q := queues[g.Group]
-		for _, warning := range g.Warnings {
-			q.Warnings = append(q.Warnings, fmt.Sprintf("partition %d: %s", g.Shard, warning))
-		}
-		queues[g.Group] = QueueSummary{
-			Topic: name.String(), Group: g.Group, Lag: q.Lag + g.Lag, OldestUnixMs: g.Older(q.OldestUnixMs),
-			InFlight: q.InFlight + g.InFlight, ToRetry: q.ToRetry + g.ToRetry, DeadLetters: q.DeadLetters + g.DeadLetters,
-			Waiting: q.Waiting + g.Waiting, Blocked: q.Blocked + g.Blocked, Removed: q.Removed + g.Removed, Warnings: q.Warnings,
-		}
-	}
-	return queues, nil
-}
-
-// selectStreams returns the stream in args, or all durable streams if there is none.
-func (a *app) selectStreams(
-	ctx context.Context, c *cli.ControlClient, args []string,
-) (names []cli.StreamName, _ error) {
-	if len(args) > 0 {
-		name, err := a.ResolveStream(ctx, args[0])
-		return []cli.StreamName{name}, err
-	}
-	for s, err := range cli.ListItems[apitypes.Stream](ctx, c, cli.StreamsPath(c), nil) {
-		if err != nil {
-			return nil, err
-		}
-		if s.Durable && a.Selects(s.Namespace) {
-			names = append(names, cli.StreamName{Namespace: s.Namespace, Stream: s.Stream})
-		}
-	}
-	return names, nil
-}
-
-func (a *app) queueListCommand() *cobra.Command {
-	return a.withControlAPI(&cobra.Command{
-		Use: "ls [TOPIC]", Aliases: []string{"list"}, Short: "List queues with their lag, oldest job and dead letters",
-		Long: `List queues, including those of Kafka share groups, with their lag, the age of their oldest job and their
-dead letters. It uses the control API and requires stream.manage.`,
-		Args: cli.OptionalArg, Example: "  felixctl queue ls",
-	}, func(ctx context.Context, c *cli.ControlClient, args []string) error {
-		names, failed := a.selectStreams(ctx, c, args)
-		if failed != nil {
-			return failed
-		}
-		list := a.NewListWriter("TOPIC", "GROUP", "LAG", "OLDEST", "IN-FLIGHT", "DEAD-LETTERS", "WAITING", "BLOCKED")
-		lastProgress := time.Now()
-		for i, name := range names {
-			queues, err := queuesOf(ctx, c, name)
-			if ctx.Err() != nil {
-				return ctx.Err()
-			}
-			failed = cmp.Or(failed, err) // list the other streams, and fail at the end
-			for _, group := range slices.Sorted(maps.Keys(queues)) {
-				if err := a.listQueue(list, queues[group]); err != nil {
-					return err
-				}
-			}
-			a.Progressf(&lastProgress, "%d of %d topics", i+1, len(names))
-		}
-		return cmp.Or(list.Finish(), failed)
-	})
-}
-
-func (a *app) listQueue(list *cli.ListWriter, q QueueSummary) error {
-	for _, warning := range q.Warnings {
-		a.Warnf("queue group %q of %s, %s", q.Group, q.Topic, cli.EscapeUnprintable(warning))
-	}
-	return list.Add(q, q.Topic, cli.EscapeUnprintable(q.Group), cli.IntOrDash(q.Lag), formatAge(q.OldestUnixMs),
-		strconv.Itoa(q.InFlight), strconv.Itoa(q.DeadLetters), strconv.Itoa(q.Waiting), strconv.Itoa(q.Blocked))
 }
 
 // limitFlag is a pflag.Value for a queue's setting: a number or duration, or "default".

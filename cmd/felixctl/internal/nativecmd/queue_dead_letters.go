@@ -37,10 +37,9 @@ the failure and the last error that was reported. COPIED shows whether a dead-le
 			return cmp.Or(err, q.notFound())
 		}
 		list := a.NewListWriter("JOB", "REASON", "ATTEMPTS", "TIME", "COPIED", "LAST ERROR")
-		for _, shard := range q.shards {
-			letters, err := q.DeadLetters(ctx, shard)
+		for letters, err := range readShards(ctx, q, q.DeadLetters) {
 			if err != nil {
-				return q.wrapError(ctx, shard, err)
+				return err
 			}
 			for _, l := range letters {
 				if err := listDeadLetter(list, l); err != nil {

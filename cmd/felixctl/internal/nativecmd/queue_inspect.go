@@ -140,17 +140,29 @@ dead or finished. The table shortens keys and values; -o json has them whole.`,
 	})
 }
 
+// jobPage is a part of the jobs of one shard.
+type jobPage struct {
+	shard uint32
+	jobs  []client.JobInfo
+	next  int64
+}
+
 func (a *app) listJobs(ctx context.Context, q *queueTarget, l *jobLister, state client.JobState, limit int) error {
 	const pageSize = 1000
+	read := func(ctx context.Context, shard uint32, from int64, wanted int) (jobPage, error) {
+		// One job beyond the limit shows whether the list is complete.
+		o := client.JobsOptions{State: state, From: from, Limit: min(wanted, pageSize-1) + 1}
+		jobs, next, err := q.Jobs(ctx, shard, o)
+		return jobPage{shard, jobs, next}, err
+	}
+	readFirst := func(ctx context.Context, shard uint32) (jobPage, error) { return read(ctx, shard, 0, limit) }
 	left := limit
-	for _, shard := range q.shards {
-		for from := int64(0); from != client.NoOffset; {
-			// One job beyond the limit shows whether the list is complete.
-			jobs, next, err := q.Jobs(ctx, shard, client.JobsOptions{State: state, From: from, Limit: min(left, pageSize-1) + 1})
-			if err != nil {
-				return q.wrapError(ctx, shard, err)
-			}
-			for _, j := range jobs {
+	for page, err := range readShards(ctx, q, readFirst) {
+		if err != nil {
+			return err
+		}
+		for {
+			for _, j := range page.jobs {
 				if left--; left < 0 {
 					err := l.Finish()
 					a.Warnf("only the first %d jobs are listed: raise --limit, or pass 0 for all", limit)
@@ -160,7 +172,12 @@ func (a *app) listJobs(ctx context.Context, q *queueTarget, l *jobLister, state 
 					return err
 				}
 			}
-			from = next
+			if page.next == client.NoOffset {
+				break
+			}
+			if page, err = read(ctx, page.shard, page.next, left); err != nil {
+				return q.wrapError(ctx, page.shard, err)
+			}
 		}
 	}
 	return l.Finish()

@@ -2,12 +2,14 @@ package nativecmd
 
 import (
 	"context"
+	"iter"
 	"slices"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/readahead"
 )
 
 // concurrentShards limits the requests that a queue command has in flight.
@@ -41,6 +43,25 @@ func mapShards[T any](
 		return results, q.wrapError(ctx, shards[i], errs[i])
 	}
 	return results, nil
+}
+
+// readShards iterates over the results of read for each of q.shards, and reads a few shards ahead.
+func readShards[T any](
+	ctx context.Context, q *queueTarget, read func(context.Context, uint32) (T, error),
+) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		shards := q.shards
+		readAt := func(ctx context.Context, i int) (T, error) { return read(ctx, q.shards[i]) }
+		for result, err := range readahead.Each(ctx, len(q.shards), concurrentShards, readAt) {
+			if err != nil {
+				err = q.wrapError(ctx, shards[0], err)
+			}
+			shards = shards[1:]
+			if !yield(result, err) {
+				return
+			}
+		}
+	}
 }
 
 // describeAll returns the group's state on each of q.shards.
