@@ -77,6 +77,8 @@ var benchmarks = []benchmark{
 	{"http", (*bench).httpAPI, false},
 	{"ids", (*bench).recordIDs, false},
 	{"http-json", (*bench).jsonOverHTTP, false},
+	{"lists", (*bench).lists, false},
+	{"transitive", (*bench).transitiveCheck, false},
 }
 
 // optionalBenchmarks take a long time and much disk space, or need strace. They run only if -bench names them without a
