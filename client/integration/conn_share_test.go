@@ -10,9 +10,11 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
-// moreThanOneConnection exceeds the request streams that a server allows on a connection.
+// moreThanOneConnection exceeds the request streams that a server allows on a connection. Over TCP, it also exceeds
+// the sockets that a test server allows to one user.
 const moreThanOneConnection = 1100
 
 func TestWatchesOutnumberTheEventStreamsOfAConnection(t *testing.T) {
@@ -43,6 +45,7 @@ func TestWatchesOutnumberTheEventStreamsOfAConnection(t *testing.T) {
 }
 
 func TestPublishersOutnumberTheStreamsOfAConnection(t *testing.T) {
+	testutil.RequireQUIC(t)
 	memnet.Test(t, func(t *testing.T) {
 		s, ctx := startServer(t), testContext(t)
 		c, stream := s.connect(), s.createStream("orders", 1, false)
@@ -57,6 +60,7 @@ func TestPublishersOutnumberTheStreamsOfAConnection(t *testing.T) {
 }
 
 func TestWaitingPollsLeaveStreamsForOtherRequests(t *testing.T) {
+	testutil.RequireQUIC(t)
 	for _, named := range []bool{false, true} {
 		t.Run(fmt.Sprint("named=", named), func(t *testing.T) {
 			memnet.Test(t, func(t *testing.T) {
