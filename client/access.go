@@ -49,7 +49,7 @@ func (q *Queue) access(permission string) access {
 func (c *Client) requestAccess(s Stream, m wire.Message) access {
 	a := c.streamAccess(permissionSubscribe, s)
 	switch m := m.(type) {
-	case *wire.PublishIf, *wire.Commit:
+	case *wire.PublishIf, *wire.Commit, *wire.ScheduleSet, *wire.ScheduleDelete:
 		a.permission = permissionPublish
 	case wire.GroupRequest:
 		a.permission, a.group = queuePermission(m), m.Scope().Group

@@ -428,3 +428,46 @@ func ExampleClient_PublishIf() {
 		log.Fatal(err)
 	}
 }
+
+// A program can set its schedules each time it starts, because unchanged timing keeps the next tick. Ticks are
+// ordinary records, so a queue runs them as jobs; Job.Tick returns their due time.
+func ExampleClient_SetSchedule() {
+	ctx := context.Background()
+	c, admin, err := client.Open(ctx, client.OpenOptions{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	err = admin.CreateTopic(ctx, "billing", client.TopicOptions{})
+	if err != nil && !errors.Is(err, client.ErrExists) {
+		log.Fatal(err)
+	}
+	billing := client.Stream{Name: "billing"}
+	info, err := c.SetSchedule(ctx, billing, client.Schedule{
+		Name: "nightly", Cron: "30 2 * * *", TimeZone: "Europe/Berlin", Value: []byte("closes the day"),
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(info.Name, "is due at", info.Next.Format(time.RFC3339))
+
+	for from := ""; ; {
+		page, next, err := c.Schedules(ctx, billing, client.SchedulesOptions{From: from})
+		if err != nil {
+			log.Fatal(err)
+		}
+		for _, s := range page {
+			fmt.Printf("%s %s\n", s.Name, s.Value)
+		}
+		if from = next; next == "" {
+			break
+		}
+	}
+
+	existed, err := c.DeleteSchedule(ctx, billing, "nightly")
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("deleted:", existed)
+}

@@ -33,7 +33,7 @@ type Options struct {
 	// TLS provides the server certificate and any client certificate settings. The server overrides ALPN and the
 	// minimum version.
 	TLS *tls.Config
-	// Queues serves queue groups. If it is nil, they are not advertised.
+	// Queues serves queue groups and schedules. If it is nil, they are not advertised.
 	Queues *queue.Service
 	// RequireALPN rejects clients that offer no ALPN protocol.
 	RequireALPN bool

@@ -46,11 +46,14 @@ func callEverything(ctx context.Context, t *testing.T, c *client.Client, name st
 		"stream.publish": {
 			errorOf(p.Publish(ctx, client.Record{Value: v})), errorOf(c.PublishIf(ctx, stream, 0, nil, v)),
 			errorOf(c.Commit(ctx, stream, client.Commit{EntityKey: v, Event: v})),
+			errorOf(c.SetSchedule(ctx, stream, client.Schedule{Name: "s", Cron: "0 0 1 1 *"})),
+			errorOf(c.DeleteSchedule(ctx, stream, "s")),
 		},
 		"stream.subscribe": {
 			errorOf(c.Subscribe(ctx, stream, client.SubscribeOptions{})),
 			errorOf(c.Subscribe(ctx, stream, client.SubscribeOptions{Shards: []uint32{0}})),
 			errorOf(c.Bounds(ctx, stream, 0)), errorOf(c.State(ctx, stream, v, "k")),
+			errorOf(c.Schedule(ctx, stream, "s")), errorOf(allSchedules(ctx, c, stream, 0)),
 		},
 		"group.consume": {errorOf(q.Poll(ctx, 0, client.PollOptions{})), q.Ack(ctx, client.Job{}), <-startWork(ctx, q)},
 		"group.manage":  {errorOf(q.Delete(ctx, 0))},

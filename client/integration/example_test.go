@@ -33,7 +33,8 @@ func TestExamples(t *testing.T) {
 	want := regexp.MustCompile(`^read paid\n.*no context "production".*\nclicks has 4 partitions\norders has 3 partitions\n` +
 		`published\nstored once\ncustomer-7 has paid\nshipping for customer-7\nstopped at \S+\n` +
 		`handled paid\npaid at 2.*\npacking for customer-7\nthe theme is dark\n` +
-		`keys to store: 1 with the position \S+\nthe status is paid\nthis writer won\n$`)
+		`keys to store: 1 with the position \S+\nthe status is paid\nthis writer won\n` +
+		`nightly is due at 2.*\nnightly closes the day\ndeleted: true\n$`)
 	if err != nil || !want.Match(out) {
 		t.Errorf("got %v and the output:\n%s", err, out)
 	}
