@@ -3,7 +3,6 @@ package serde
 import (
 	"context"
 	"encoding/binary"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/sr"
 
@@ -13,8 +12,11 @@ import (
 // Split returns the schema ID or GUID of a key or value, or "" if it has none, and the input for format.Schema.Decode.
 // Together with Fetch, it replaces a Decoder for callers that cannot wait for the registry while they hold a record.
 func Split(data, header []byte) (id string, payload []byte) {
-	id, _, payload = split(data, header)
-	return id, payload
+	named, payload, err := split(data, header)
+	if err != nil {
+		return "", nil
+	}
+	return named.String(), payload
 }
 
 // Unparsed is a schema's text with that of its references. Parsing can take far more memory than fetching, so a server
@@ -28,7 +30,7 @@ type Unparsed struct {
 // Fetch reads the schema with an ID or GUID from the registry.
 func Fetch(ctx context.Context, client *sr.Client, id string) (*Unparsed, error) {
 	var stored sr.Schema
-	if err := client.Do(ctx, "GET", schemaPath(id, strings.Contains(id, "-")), nil, &stored); err != nil {
+	if err := client.Do(ctx, "GET", schemaPath(id), nil, &stored); err != nil {
 		return nil, err
 	}
 	return (&loader{client: client, maxBytes: format.MaxBytes}).fetch(ctx, 0, stored)

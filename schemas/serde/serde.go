@@ -2,27 +2,26 @@ package serde
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/sr"
 
+	"github.com/felixlog/felix/internal/schemaid"
 	"github.com/felixlog/felix/schemas/format"
 )
 
 // The record headers that can identify the schemas of the key and the value.
 const (
-	KeyHeader   = "__key_schema_id"
-	ValueHeader = "__value_schema_id"
+	KeyHeader   = schemaid.KeyHeader
+	ValueHeader = schemaid.ValueHeader
 )
 
 const (
-	idPrefixBytes   = 1 + 4
-	guidPrefixBytes = 1 + 16
+	idPrefixBytes = 1 + 4
 	// maxCacheBytes is the total size of schema texts at which a Decoder empties its cache. An entry counts as at least
 	// minEntryBytes.
 	maxCacheBytes = 2 << 20
@@ -62,32 +61,26 @@ func NewDecoder(client *sr.Client) *Decoder {
 	return &Decoder{client: client, cache: map[string]cached{}}
 }
 
-// split returns the ID or GUID that data or its header names, or "" if there is none, and the encoded value.
-func split(data, header []byte) (id string, isGUID bool, payload []byte) {
-	if data != nil && len(header) >= idPrefixBytes {
-		data = slices.Concat(header, data) // the header ends with Protobuf's message indexes
+// split returns the ID that data or its header names, and the encoded value. Its errors are those of package schemaid.
+func split(data, header []byte) (id schemaid.ID, payload []byte, err error) {
+	if data == nil || header == nil {
+		return schemaid.FromPrefix(data)
 	}
-	switch {
-	case data != nil && len(header) >= guidPrefixBytes && header[0] == 1:
-		g := header[1:]
-		return fmt.Sprintf("%x-%x-%x-%x-%x", g[:4], g[4:6], g[6:8], g[8:10], g[10:16]), true, data[guidPrefixBytes:]
-	case len(data) >= idPrefixBytes && data[0] == 0:
-		// A small integer also starts with zeros, but no schema has the ID 0.
-		if n := int32(binary.BigEndian.Uint32(data[1:])); n > 0 {
-			return strconv.Itoa(int(n)), false, data[idPrefixBytes:]
-		}
+	id, indexes, err := schemaid.FromHeader(header)
+	if err != nil || len(indexes) == 0 {
+		return id, data, err
 	}
-	return "", false, nil
+	return id, slices.Concat(indexes, data), nil
 }
 
 // Decode decodes a key or value. header is the record's last KeyHeader or ValueHeader, or nil. It returns nil if
 // neither names a schema.
 func (d *Decoder) Decode(ctx context.Context, data, header []byte) *Decoded {
-	id, isGUID, payload := split(data, header)
+	id, payload := Split(data, header)
 	if id == "" {
 		return nil
 	}
-	c := d.lookUp(ctx, id, isGUID)
+	c := d.lookUp(ctx, id)
 	if c.err != nil {
 		return &Decoded{ID: id, Err: c.err}
 	}
@@ -100,7 +93,7 @@ func (d *Decoder) Decode(ctx context.Context, data, header []byte) *Decoded {
 	return out
 }
 
-func (d *Decoder) lookUp(ctx context.Context, id string, isGUID bool) cached {
+func (d *Decoder) lookUp(ctx context.Context, id string) cached {
 	if c := d.cache[id]; c.isValid() {
 		return c
 	}
@@ -108,7 +101,7 @@ func (d *Decoder) lookUp(ctx context.Context, id string, isGUID bool) cached {
 		return d.outage
 	}
 	var stored sr.Schema
-	c := cached{err: d.client.Do(ctx, "GET", schemaPath(id, isGUID), nil, &stored), loadedAt: time.Now()}
+	c := cached{err: d.client.Do(ctx, "GET", schemaPath(id), nil, &stored), loadedAt: time.Now()}
 	if e, ok := errors.AsType[*sr.ResponseError](c.err); c.err != nil && (!ok || e.StatusCode >= 500) {
 		d.outage = c
 	}
@@ -128,8 +121,8 @@ func (d *Decoder) lookUp(ctx context.Context, id string, isGUID bool) cached {
 	return c
 }
 
-func schemaPath(id string, isGUID bool) string {
-	if isGUID {
+func schemaPath(id string) string {
+	if isGUID := strings.Contains(id, "-"); isGUID {
 		return "/schemas/guids/" + id
 	}
 	return "/schemas/ids/" + id

@@ -15,13 +15,20 @@ var framings = []struct{ data, header, id, payload string }{
 	{"v", "\x00\x00\x00\x00\x07", "7", "v"},
 	{"v", sampleGUID + "\x00", "30313233-3435-3637-3839-616263646566", "\x00v"},
 	{sampleGUID, "", "", ""},
+	{"\x00\x00\x00\x00\x01v", "x", "", ""},
 }
 
 func TestSchemaIsNamedByPrefixOrHeader(t *testing.T) {
 	for _, want := range framings {
-		if id, _, payload := split([]byte(want.data), []byte(want.header)); id != want.id || string(payload) != want.payload {
+		if id, payload := Split([]byte(want.data), append([]byte(nil), want.header...)); id != want.id || string(payload) != want.payload {
 			t.Errorf("%q: got %q and %q", want, id, payload)
 		}
+	}
+}
+
+func TestTombstoneHasNoSchemaDespiteItsHeader(t *testing.T) {
+	if id, _ := Split(nil, []byte(sampleGUID)); id != "" {
+		t.Errorf("got %q", id)
 	}
 }
 
@@ -30,7 +37,7 @@ func FuzzSplit(f *testing.F) {
 		f.Add([]byte(c.data), []byte(c.header))
 	}
 	f.Fuzz(func(t *testing.T, data, header []byte) {
-		if _, _, payload := split(data, header); !bytes.HasSuffix(slices.Concat(header, data), payload) {
+		if _, payload := Split(data, header); !bytes.HasSuffix(slices.Concat(header, data), payload) {
 			t.Errorf("got the payload %q", payload)
 		}
 	})

@@ -9,7 +9,6 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/sr"
@@ -28,7 +27,6 @@ var (
 	// ErrDenied is wrapped if the registry has rejected the user.
 	ErrDenied = errors.New("the schema registry has denied access")
 
-	errNoSchemaID     = errors.New("the value has no schema ID")
 	errTooManySchemas = errors.New("the values of this response name too many schemas: request fewer records")
 	errTooManyErrors  = errors.New("too many other values of this response have failed: request fewer records")
 )
@@ -88,11 +86,13 @@ func (s *Subject) Decode(ctx context.Context, data, header []byte) (json []byte,
 	if len(data)+len(header) > MaxPayloadBytes {
 		return nil, 0, fmt.Errorf("the value is %w to decode: the limit is 1 MiB", format.ErrTooLarge)
 	}
+	named, payload, err := split(data, header)
+	if err != nil {
+		return nil, 0, fmt.Errorf("the value %w", err)
+	}
 	key := s.key()
-	var payload []byte
-	switch key.id, payload = Split(data, header); {
-	case key.id == "":
-		return nil, 0, errNoSchemaID
+	key.id = named.String()
+	switch {
 	case s.failedIDs[key.id] != nil:
 		return nil, 0, s.failedIDs[key.id]
 	case s.decodesErr != nil:
@@ -229,10 +229,10 @@ func fetchFromSubject(ctx context.Context, client *sr.Client, key cacheKey) (sto
 		}
 		return stored, err
 	}
-	err := client.Do(ctx, http.MethodGet, schemaPath(key.id, strings.Contains(key.id, "-")), nil, &stored)
+	err := client.Do(ctx, http.MethodGet, schemaPath(key.id), nil, &stored)
 	subjects := []string{stored.Subject}
 	if err == nil && stored.Subject != key.subject { // the response names only one of the schema's subjects
-		path := schemaPath(strconv.Itoa(stored.ID), false) + "/subjects"
+		path := schemaPath(strconv.Itoa(stored.ID)) + "/subjects"
 		err = client.Do(sr.WithParams(ctx, sr.ShowDeleted), http.MethodGet, path, nil, &subjects)
 	}
 	// The user may read the subject, so a denial shows that the schema belongs only to others.

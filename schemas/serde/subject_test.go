@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -95,6 +96,8 @@ func TestConcurrentRequestsLoadASchemaOnce(t *testing.T) {
 		if wg.Wait(); f.requests.Load() != 1 {
 			t.Errorf("got %d requests", f.requests.Load())
 		}
+		time.Sleep(CacheTTL)
+		f.expectEncode(nil, 0) // no waiter has kept the turn
 	})
 }
 
@@ -241,11 +244,46 @@ func TestDecodingStopsAfterTooMuchTimeForFailures(t *testing.T) {
 	})
 }
 
-func TestSchemaOfAnotherSubjectIsUnknown(t *testing.T) {
+func TestOnlyTheSubjectsSchemasDecode(t *testing.T) {
+	const own, other = `{"subject":"s","id":1,"schema":"\"int\""}`, `{"subject":"other","id":1,"schema":"\"int\""}`
+	const referring = `{"subject":"s","id":1,"schema":"\"R\"","references":[{"name":"R","subject":"r","version":1}]}`
+	for _, tc := range []struct {
+		responses []any // bodies or statuses
+		want      error
+		text      string
+	}{
+		{[]any{own}, nil, ""},
+		{[]any{other, `["other","s"]`}, nil, ""},
+		{[]any{other, `["other"]`}, ErrUnknownSchema, "s has no schema 1"},
+		{[]any{403}, ErrUnknownSchema, "s has no schema 1"},
+		{[]any{404}, ErrUnknownSchema, "s has no schema 1"},
+		{[]any{503}, ErrUnavailable, ""},
+		{[]any{other, 503}, ErrUnavailable, ""},
+		{[]any{referring, 403}, ErrDenied, ""},
+		{[]any{referring, 503}, ErrUnavailable, ""},
+	} {
+		testSubject(t, func(t *testing.T, f *fixture) {
+			f.fail = func(w http.ResponseWriter, _ *http.Request) {
+				response := tc.responses[f.requests.Load()-1]
+				if status, ok := response.(int); ok {
+					w.WriteHeader(status)
+				}
+				_, _ = fmt.Fprint(w, response)
+			}
+			_, _, err := f.subject().Decode(t.Context(), valueOf(1), nil)
+			if !errors.Is(err, tc.want) || !strings.Contains(fmt.Sprint(err), tc.text) {
+				t.Errorf("%v: got %v, want %v", tc.responses, err, tc.want)
+			}
+		})
+	}
+}
+
+func TestCachedSchemasDoNotCountAsLookups(t *testing.T) {
 	testSubject(t, func(t *testing.T, f *fixture) {
-		f.fail = failWith(http.StatusForbidden)
-		if _, _, err := f.subject().Decode(t.Context(), valueOf(1), nil); !errors.Is(err, ErrUnknownSchema) {
-			t.Errorf("got %v", err)
+		s := f.subject()
+		for _, id := range append(slices.Repeat([]int{1}, MaxLookups), 2) {
+			_, _, err := s.Decode(t.Context(), valueOf(id), nil)
+			testutil.Must(t, err)
 		}
 	})
 }
@@ -301,5 +339,8 @@ func TestCacheEvictsTheLeastRecentlyUsedSchema(t *testing.T) {
 		if got, _ := c.peek(cacheKey{id: id}); (got != nil) != want {
 			t.Errorf("%s: got %v", id, got)
 		}
+	}
+	if c.order.Len() != len(c.entries) {
+		t.Errorf("the list has %d entries", c.order.Len())
 	}
 }
