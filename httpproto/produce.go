@@ -235,7 +235,11 @@ func (c *call) publish(op operation, t *metadata.Topic, records []*newRecord) er
 		return err
 	}
 	// A single record batch is accepted or rejected as a whole anyway.
-	if len(byPartition) > 1 || stored > batchLimit(t) {
+	hasTooManyIDs := records[0].id != "" && len(records) > broker.MaxIDsPerPublication
+	if len(byPartition) > 1 || stored > batchLimit(t) || hasTooManyIDs {
+		if err := c.checkSchemaIDs(t, records); err != nil {
+			return err
+		}
 		switch err := c.admit(op, byPartition); {
 		case err == nil:
 			op.Kind = opPublishAdmitted

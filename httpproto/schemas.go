@@ -11,10 +11,12 @@ import (
 	"strconv"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/httpserver"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/schemas/format"
 	"github.com/felixlog/felix/schemas/serde"
 )
@@ -100,6 +102,18 @@ func (c *call) encodeBody(op *operation, r *newRecord) error {
 		return c.reserve(len(r.value))
 	}
 	return nil
+}
+
+// checkSchemaIDs returns the error with which a leader would reject one of the records, with its index in the request.
+func (c *call) checkSchemaIDs(t *metadata.Topic, records []*newRecord) error {
+	if !t.Config.ValidatesSchemas() {
+		return nil
+	}
+	list := make([]broker.NewRecord, len(records))
+	for i, r := range records {
+		list[i] = broker.NewRecord{Key: r.key, Value: r.value, Headers: r.headers}
+	}
+	return c.s.opts.Broker.Schemas().Check(t, list...)
 }
 
 // conversionError gives an error of a serde.Subject its kind.

@@ -145,7 +145,7 @@ func TestUndecodableValuesArriveInBase64(t *testing.T) {
 		for value, reason := range map[string]string{
 			"":                           "no schema ID",
 			`plain "text"`:               "no schema ID",
-			"\x00\x00\x01":               "schema ID",
+			"\x00\x00\x01":               "too short for a schema ID",
 			prefixed(id, "\x06te"):       "schema 1 cannot decode the value",
 			prefixed(foreign, "\x06tea"): "jobs-value has no schema 2",
 			prefixed(99, "\x06tea"):      "jobs-value has no schema 99",
@@ -158,6 +158,9 @@ func TestUndecodableValuesArriveInBase64(t *testing.T) {
 		}
 		c.via[0].Expect(200, "", "POST /topics/jobs/records?tombstone=true&header=h:v", "")
 		c.via[0].Expect(200, `"key":null,"value":null,"headers":[{"name":"h","value":"v"}]`, jobsQueue+"claim", `{"encoding":"json"}`)
+
+		c.via[0].Expect(200, "", "POST /topics/jobs/records?header="+serde.ValueHeader+":x", prefixed(id, "\x06tea"))
+		c.via[0].Expect(200, "malformed schema ID header", jobsQueue+"claim", `{"encoding":"json"}`)
 
 		var stored struct{ GUID string }
 		c.must(json.Unmarshal([]byte(c.registry().Call("GET /schemas/ids/1", "").Body), &stored))
