@@ -46,8 +46,10 @@ func TestHTTPTopicAndCachePermissions(t *testing.T) {
 			{"POST /topics/t/records", ""},
 			{"POST /topics/t", `{"records":[{}]}`},
 			{"POST /topics/t/partitions/0", `{"records":[{}]}`},
+			{"PUT /topics/t/schedules/s", `{"cron":"@yearly"}`},
+			{"DELETE /topics/t/schedules/s", ""},
 		},
-		"subscribe": {{"GET /topics/t/partitions/0/records", ""}},
+		"subscribe": {{"GET /topics/t/partitions/0/records", ""}, {"GET /topics/t/schedules", ""}, {"GET /topics/t/schedules/s", ""}},
 		// The cache does not exist, which only an authorized client may learn.
 		"read":  {{"GET /caches/c/keys/a/k", ""}, {"GET /caches/c/counters/a/k", ""}},
 		"write": {{"PUT /caches/c/keys/a/k", ""}, {"DELETE /caches/c/keys/a/k", ""}, {"POST /caches/c/counters/a/k", ""}},

@@ -45,7 +45,9 @@ func (s scheduleStream) HasStateLog() bool {
 }
 
 // CheckSchemas implements schedule.Stream.
-func (s scheduleStream) CheckSchemas(_, _ []byte, _ []recordbatch.RecordHeader) error { return nil }
+func (s scheduleStream) CheckSchemas(key, value []byte, headers []recordbatch.RecordHeader) error {
+	return s.n.broker.Schemas().Check(s.Topic(), broker.NewRecord{Key: key, Value: value, Headers: headers})
+}
 
 // Publish implements schedule.Stream.
 func (s scheduleStream) Publish(

@@ -109,6 +109,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Unfinished jobs were deleted on {{ $labels.instance }}. Run felixctl queue ls -o json."
+      - alert: FelixSchedulesFailing
+        expr: felix_schedules_failing > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Schedules on {{ $labels.instance }} cannot write their ticks. Run felixctl cluster status for the topic and the reason."
       - alert: FelixDeadLettersNotCopied
         expr: felix_queue_dead_letters_uncopied > 0
         for: 15m

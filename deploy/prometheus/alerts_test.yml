@@ -157,6 +157,14 @@ tests:
         exp_samples: [{labels: '{alertname="FelixQueueJobsRemoved",cluster="bad"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'felix_schedules_failing{job="felix",cluster="good"}', values: '0+0x60'}
+      - {series: 'felix_schedules_failing{job="felix",cluster="bad"}', values: '1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixSchedulesFailing",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'felix_queue_dead_letters_uncopied{job="felix",cluster="good"}', values: '0+0x60'}
       - {series: 'felix_queue_dead_letters_uncopied{job="felix",cluster="bad"}', values: '1x60'}
     promql_expr_test:

@@ -113,7 +113,7 @@ func (w *writer) adopt(r *recordbatch.Record, dueMs int64) error {
 	}
 	if k.series, k.err = w.timings.compile(k.def.Timing); k.err == nil {
 		offset := ids.Offset(r.Offset)
-		k.succeed(offset, t.stream.Term().EpochAt(offset), min(r.Timestamp, t.s.nowMs()))
+		k.succeed(offset, t.stream.EpochAt(offset), min(r.Timestamp, t.s.nowMs()))
 	}
 	return t.update(func() { t.finish(&k) })
 }

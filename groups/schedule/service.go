@@ -20,6 +20,7 @@ import (
 // Stream is partition 0 of a topic, during one term of this node.
 type Stream interface {
 	Term() *replica.Term
+	EpochAt(ids.Offset) ids.LeaderEpoch
 	// Confirm blocks until the leadership is confirmed.
 	Confirm(context.Context) error
 	// HasStateLog reports whether the partition has a queue state log.

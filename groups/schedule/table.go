@@ -215,7 +215,7 @@ func (t *Table) activate(topic *metadata.Topic) {
 		}
 		// The stream and the state log are synced and copied independently, so the stream can lack the latest tick.
 		// A record that has taken its offset always has another, known epoch.
-		epoch := t.stream.Term().EpochAt(p.offset)
+		epoch := t.stream.EpochAt(p.offset)
 		replaced := epoch != p.epoch && epoch != ids.NoEpoch && p.epoch != ids.NoEpoch
 		if p.offset < end && !replaced {
 			continue

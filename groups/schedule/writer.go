@@ -190,7 +190,7 @@ func (w *writer) publish(ctx context.Context, ticks []*tick) error {
 		}
 		return err
 	}
-	nowMs, epoch := w.t.s.nowMs(), w.t.stream.Term().EpochAt(offset)
+	nowMs, epoch := w.t.s.nowMs(), w.t.stream.EpochAt(offset)
 	for i, k := range ticks {
 		k.succeed(offset+ids.Offset(i), epoch, min(timestampMs, nowMs))
 		w.t.s.metrics.lateness.Observe(float64(nowMs-k.dueMs) / 1000)

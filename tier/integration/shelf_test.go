@@ -12,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testhttp"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 	"github.com/felixlog/felix/server/testcluster"
@@ -160,5 +161,33 @@ func TestRestoredJobsOutliveTheBuiltInRetention(t *testing.T) {
 		c.wantStarts("the dead letter has expired", map[string]int64{"backlog": 0, "dead": 1})
 		withQueue("backlog", func(q *client.Queue) { testutil.Must(t, q.Ack(ctx, claim(q))) })
 		c.AwaitOffset("backlog", testcluster.AtStart, 1)
+	})
+}
+
+func TestSchedulesContinueAfterARestoreAWeekLater(t *testing.T) {
+	testutil.SlowWithRace(t)
+	memnet.Test(t, func(t *testing.T) {
+		c := startForShelf(t, 3)
+		via, start := testhttp.Client{T: t, Addr: c.Cluster.Nodes[0].Addrs().HTTP}, time.Now()
+		const path = " /topics/billing/schedules/"
+		at := func(d time.Duration) string { return `{"at":"` + start.Add(d).Format(time.RFC3339Nano) + `"}` }
+		for name, body := range map[string]string{
+			"daily": `{"every_ms":86400000}`, "done": at(0), "missed": at(2 * day), "renewal": at(365 * day),
+		} {
+			via.Expect(200, "", "PUT"+path+name, body)
+		}
+		time.Sleep(time.Second)
+		c.shelve(7 * day)
+		time.Sleep(time.Minute)
+		var keys []string
+		for _, r := range via.Expect(200, "", "GET /topics/billing/partitions/0/records", "").Records() {
+			keys = append(keys, *r.Key)
+		}
+		if got := strings.Join(keys, " "); got != "done daily missed" {
+			t.Errorf("got the ticks %s", got)
+		}
+		via.Expect(200, `"skipped":6}`, "GET"+path+"daily", "")
+		via.Expect(200, `"last_tick":null`, "GET"+path+"renewal", "")
+		via.Expect(404, "", "GET"+path+"done", "")
 	})
 }

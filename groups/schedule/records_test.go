@@ -1,0 +1,83 @@
+package schedule
+
+import (
+	"testing"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
+)
+
+// The values are distinct, but not consistent.
+var (
+	pinnedDefinition = &stored{
+		Definition: Definition{
+			Name: "name", Timing: Timing{HasAt: true, AtMs: 1_800_000_000_001, EveryMs: 2000, Cron: "cron", TimeZone: "zone"},
+			Value:   []byte("value"),
+			Headers: []recordbatch.RecordHeader{{Key: []byte("empty"), Value: []byte{}}, {Key: []byte("null")}},
+		},
+		author: Author{Principal: "principal", User: "user", Access: "access"}, copied: true,
+	}
+	pinnedProgress = progress{nextMs: 1_800_000_000_003, lastMs: 4, writtenMs: 5, skipped: 6, offset: 7, epoch: 8}
+)
+
+func newReplayTable() *Table {
+	s := New(Options{Stream: func(*metadata.Topic) (Stream, error) { return nil, nil }}, nil) //nolint:nilnil // unused
+	t, _ := s.NewTable(new(metadata.Topic))
+	return t
+}
+
+func TestRecordFormats(t *testing.T) {
+	table := newReplayTable()
+	for name, r := range map[string]struct{ key, value []byte }{
+		"definition": {[]byte("\x40name"), pinnedDefinition.encode(nil)},
+		"progress":   {[]byte("\x41name"), pinnedProgress.encode(nil)},
+		"mark":       {[]byte("\x42"), appendNumber(nil, 900)},
+	} {
+		if err := table.Apply(testutil.RecordFixture(t, name, r.key, r.value)); err != nil || !Owns(r.key) {
+			t.Fatalf("%s: %v", name, err)
+		}
+		for _, damaged := range [][]byte{append(r.value, 0), r.value[:len(r.value)-1]} {
+			if newReplayTable().Apply(r.key, damaged) == nil {
+				t.Errorf("%s: accepted %q", name, damaged)
+			}
+		}
+	}
+	s, _ := table.schedules.Get("name")
+	testutil.ExpectDecoded(t, []any{pinnedDefinition, pinnedProgress, ids.Offset(900)}, []any{s.def, s.progress, table.mark}, nil)
+}
+
+func TestPageFormat(t *testing.T) {
+	want := &Page{
+		Topic: ids.TopicID{1, 15: 2}, Since: Checkpoint{3, 4}, Next: Checkpoint{5, 6}, Complete: true, mark: 7,
+		entries: []pageEntry{
+			{kind: deletionEntry, name: "deleted"},
+			{kind: progressEntry, name: "ticked", progress: pinnedProgress},
+			{kind: wholeEntry, name: "name", progress: pinnedProgress, def: &stored{Definition: pinnedDefinition.Definition, copied: true}},
+		},
+	}
+	encoded := want.encodeHeader()
+	for _, e := range want.entries {
+		encoded = e.encode(encoded)
+	}
+	got, err := DecodePage(testutil.Fixture(t, "page", encoded))
+	testutil.ExpectDecoded(t, want, got, err)
+}
+
+func FuzzApply(f *testing.F) {
+	f.Add([]byte("\x40name"), pinnedDefinition.encode(nil))
+	f.Add([]byte("\x41name"), pinnedProgress.encode(nil))
+	f.Add([]byte("\x42"), []byte{2})
+	f.Fuzz(func(t *testing.T, key, value []byte) {
+		table := newReplayTable()
+		if Owns(key) && table.Apply(key, value) == nil {
+			if err := table.Apply(key, nil); err != nil || table.schedules.Len() != 0 || table.mark != ids.NoOffset {
+				t.Errorf("tombstone: %v", err)
+			}
+		}
+		if table.Stop(); table.s.opts.Memory.Used() != 0 {
+			t.Errorf("leaked %d bytes", table.s.opts.Memory.Used())
+		}
+	})
+}
