@@ -387,15 +387,17 @@ func TestQueueCommandsDoNotWaitForEachDistantPartition(t *testing.T) {
 		s.CreateStream("jobs", partitions)
 		run(cli.ExitOK, "produce jobs a --partition 0")
 		memnet.Of(t).SetLatency(roundTrip / 2)
-		for _, command := range []string{
-			"poll jobs g", "describe jobs g", "jobs jobs g", "dead-letters jobs g", "seek jobs g latest --yes --force",
-			"delete jobs g --yes --force",
-		} {
-			began := time.Now()
-			if run(cli.ExitOK, "queue "+command); time.Since(began) >= partitions*roundTrip {
-				t.Errorf("%s took %v", command, time.Since(began))
+		expectWithin := func(limit time.Duration, commands ...string) {
+			for _, command := range commands {
+				began := time.Now()
+				if run(cli.ExitOK, "queue "+command); time.Since(began) >= limit {
+					t.Errorf("%s took %v", command, time.Since(began))
+				}
 			}
 		}
+		expectWithin(partitions*roundTrip, "poll jobs g", "describe jobs g")
+		expectWithin(partitions*roundTrip/4, "jobs jobs g", "dead-letters jobs g")
+		expectWithin(partitions*roundTrip, "seek jobs g latest --yes --force", "delete jobs g --yes --force")
 	})
 }
 
