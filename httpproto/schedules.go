@@ -84,7 +84,7 @@ func putSchedule(c *call) (response, error) {
 }
 
 func (c *call) auditSchedule(action, name string) {
-	c.s.opts.Audit.Changed(actorOf(c.client), action, "schedule:"+c.r.PathValue("topic")+"/"+name)
+	c.s.opts.Audit.PossiblyChanged(actorOf(c.client), action, "schedule:"+c.r.PathValue("topic")+"/"+name)
 }
 
 func getSchedule(c *call) (response, error) {
