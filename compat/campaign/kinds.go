@@ -27,7 +27,7 @@ type kind struct {
 // kinds is in the order of the release check: those that are most likely to find a fault come first.
 var kinds = []kind{
 	{"upgrade", cluster.RunUpgrade, "-n 1"},
-	{"cluster", cluster.Run, "-n 28"}, // about one of each fault
+	{"cluster", cluster.Run, "-n 29"}, // about one of each fault
 	{"maintenance", cluster.RunMaintenance, "-n 1"},
 	{"moves", cluster.RunMoves, "-n 24"},
 	{"resize", cluster.RunResize, "-n 1"},

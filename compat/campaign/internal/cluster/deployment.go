@@ -158,6 +158,20 @@ func (d *deployment) startStopped() (err error) {
 	return err
 }
 
+// restartInTurn stops and starts each of nodes cleanly, and waits for a healthy cluster after each.
+func (d *deployment) restartInTurn(ctx context.Context, nodes []*node) error {
+	for _, n := range nodes {
+		logf("  restarting %s", n.name)
+		if err := errors.Join(n.terminate(), n.start()); err != nil {
+			return err
+		}
+		if err := await(ctx, "the restart of "+n.name, d.checkHealthy); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // close kills the nodes and releases their volumes.
 func (d *deployment) close() (err error) {
 	for _, n := range d.all {
@@ -245,6 +259,44 @@ func (d *deployment) felixctlOn(ctx context.Context, n *node, line string) (stri
 		err = fmt.Errorf("%w: %s", err, out)
 	}
 	return string(out), err
+}
+
+// readTopics calls visit for the records of topics, at least up to their current ends. It omits control records.
+func (d *deployment) readTopics(ctx context.Context, topics []string, visit func(*kgo.Record) error) error {
+	cl, err := d.dialKafka(kgo.ConsumeTopics(topics...), kgo.KeepControlRecords(), kgo.FetchMaxWait(100*time.Millisecond))
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	ends, err := kadm.NewClient(cl).ListEndOffsets(ctx, topics...)
+	if err = errors.Join(err, ends.Error()); err != nil {
+		return err
+	}
+	remaining := 0
+	ends.Each(func(end kadm.ListedOffset) {
+		if end.Offset > 0 {
+			remaining++
+		}
+	})
+	for remaining > 0 {
+		fetches := cl.PollFetches(ctx)
+		if err := fetches.Err(); err != nil {
+			return err
+		}
+		for r := range fetches.RecordsAll() {
+			if end := ends[r.Topic][r.Partition].Offset; end > 0 && r.Offset >= end-1 {
+				delete(ends[r.Topic], r.Partition)
+				remaining--
+			}
+			if r.Attrs.IsControl() {
+				continue
+			}
+			if err := visit(r); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // avoid keeps a client from connecting to the unavailable nodes.

@@ -54,6 +54,7 @@ const clockPrefix = "clock-"
 var faults = []fault{
 	{name: "kill", inject: kill},
 	{name: "terminate", inject: terminate},
+	{name: "rolling-restart", scope: allNodes, inject: terminate, during: continueRollingRestart},
 	{name: "pause", inject: pause},
 	{name: "partition-peers", inject: cutPeers},
 	{name: "partition-inbound", inject: func(t target) (func() error, error) { return t.partition(t.others, nil) }},
@@ -97,6 +98,17 @@ var faults = []fault{
 func kill(t target) (func() error, error) { return nil, t.victim.kill() }
 
 func terminate(t target) (func() error, error) { return nil, t.victim.terminate() }
+
+// continueRollingRestart starts the victim, and then restarts the other nodes.
+func continueRollingRestart(ctx context.Context, t target) error {
+	if err := t.victim.start(); err != nil {
+		return err
+	}
+	if err := await(ctx, "the restart of "+t.victim.name, t.d.checkHealthy); err != nil {
+		return err
+	}
+	return t.d.restartInTurn(ctx, t.others)
+}
 
 func pause(t target) (func() error, error) {
 	return func() error { return t.victim.signal(syscall.SIGCONT) }, t.victim.signal(syscall.SIGSTOP)

@@ -17,8 +17,12 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// movesPerRound limits the shards that move to one destination at the same time.
-const movesPerRound = 3
+const (
+	// movesPerRound limits the shards that move to one destination at the same time.
+	movesPerRound = 3
+	// One round in scheduleMoveRounds aims its fault at a shard with schedules.
+	scheduleMoveRounds = 3
+)
 
 // moveStep is the progress of a move, as far as the metadata shows it.
 type moveStep int
@@ -91,9 +95,9 @@ type moveScenario struct {
 	completed, byName, byStep map[string]int // completed is by stream
 }
 
-// RunMoves starts o.Rounds shard moves and disrupts them.
+// RunMoves starts o.Rounds shard moves and disrupts them. It ends with a rolling restart, unless o.Only is set.
 func RunMoves(ctx context.Context, o campaign.Options) (campaign.Result, error) {
-	only, stream, workloads := o.Only, "", withIDWorkloads(newMoveWorkloads())
+	only, stream, workloads := o.Only, "", withVersion3Workloads(newMoveWorkloads())
 	if only == longJobsCase {
 		only, stream, workloads = "kill", renewedStream.Name, map[string]workload{longJobsCase: newLongJobWorkload()}
 	}
@@ -124,7 +128,15 @@ func (r *moveScenario) play(ctx context.Context) error {
 			return fmt.Errorf("move %d, %s while %s: %w", r.started, deck[0].name, deck[0].step, err)
 		}
 	}
-	return nil
+	if r.o.Only != "" {
+		return nil
+	}
+	logf("rolling restart")
+	if err := r.restartInTurn(ctx, r.nodes); err != nil {
+		return err
+	}
+	r.byName["rolling-restart"]++
+	return r.awaitRecovery(ctx)
 }
 
 func (r *moveScenario) round(ctx context.Context, random *rand.Rand, f moveFault) error {
@@ -165,8 +177,16 @@ func (r *moveScenario) round(ctx context.Context, random *rand.Rand, f moveFault
 // chooseMoves picks a destination and some shards of which it has no replica.
 func (r *moveScenario) chooseMoves(ctx context.Context, random *rand.Rand) (moves []move, err error) {
 	all, err := r.assignments(ctx, r.nodes[0])
-	count, destination := min(movesPerRound, r.o.Rounds-r.started), shuffled(random, r.nodes)[0]
-	for _, a := range shuffled(random, all) {
+	count, candidates := min(movesPerRound, r.o.Rounds-r.started), shuffled(random, r.nodes)
+	all, destination := shuffled(random, all), candidates[0]
+	// Only a few shards have schedules, so a short run would otherwise move none of them.
+	aimed := slices.IndexFunc(all, func(a apitypes.Assignment) bool { return slices.Contains(scheduleTopics, a.Stream) })
+	if aimed >= 0 && r.started/movesPerRound%scheduleMoveRounds == 0 {
+		all[0], all[aimed] = all[aimed], all[0]
+		free := slices.IndexFunc(candidates, func(n *node) bool { return !slices.Contains(all[0].Replicas, n.name) })
+		destination = candidates[max(free, 0)]
+	}
+	for _, a := range all {
 		selected := a.Stream != probeTopic && (r.stream == "" || a.Stream == r.stream)
 		if selected && a.Leader != "" && !slices.Contains(a.Replicas, destination.name) {
 			moves = append(moves, move{a.ShardName, r.node(a.Leader), destination})
@@ -175,7 +195,9 @@ func (r *moveScenario) chooseMoves(ctx context.Context, random *rand.Rand) (move
 	if len(moves) == 0 {
 		return nil, errors.Join(err, fmt.Errorf("%s has all shards", destination.name))
 	}
-	return moves[:min(count, len(moves))], err
+	moves = moves[:min(count, len(moves))]
+	slices.Reverse(moves) // the fault is aimed at the last one
+	return moves, err
 }
 
 func (d *deployment) startMove(ctx context.Context, via *node, m move) error {

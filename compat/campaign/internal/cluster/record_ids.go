@@ -5,14 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"net/http"
 	"strconv"
 	"sync"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/client"
@@ -26,19 +24,6 @@ const (
 	// sharedKeys is the number of keys whose records compaction removes.
 	sharedKeys = 4
 )
-
-// newIDWorkloads returns the workloads that need metadata version 3.
-func newIDWorkloads() map[string]workload {
-	return map[string]workload{
-		"ids": &idWorkload{name: "ids"}, "ids-compacted": &idWorkload{name: "ids-compacted", compacted: true},
-	}
-}
-
-// withIDWorkloads adds those to workloads, and returns it.
-func withIDWorkloads(workloads map[string]workload) map[string]workload {
-	maps.Copy(workloads, newIDWorkloads())
-	return workloads
-}
 
 // idWorkload sends each record with an ID three times at once: as a single HTTP write and in an HTTP batch, both through
 // random nodes, and with the Go client. Each sender repeats its write until it is acknowledged.
@@ -197,37 +182,15 @@ func (w *idWorkload) finish(ctx context.Context) (string, error) {
 
 // readAll returns the positions of the records by ID.
 func (w *idWorkload) readAll(ctx context.Context) (map[int][]idPosition, error) {
-	cl, err := w.d.dialKafka(kgo.ConsumeTopics(w.name), kgo.KeepControlRecords(), kgo.FetchMaxWait(100*time.Millisecond))
-	if err != nil {
-		return nil, err
-	}
-	defer cl.Close()
-	ends, err := kadm.NewClient(cl).ListEndOffsets(ctx, w.name)
-	if err = errors.Join(err, ends.Error()); err != nil {
-		return nil, err
-	}
-	remaining, stored := ends[w.name], map[int][]idPosition{}
-	maps.DeleteFunc(remaining, func(_ int32, end kadm.ListedOffset) bool { return end.Offset == 0 })
-	for len(remaining) > 0 {
-		fetches := cl.PollFetches(ctx)
-		if err := fetches.Err(); err != nil {
-			return nil, err
+	stored := map[int][]idPosition{}
+	return stored, w.d.readTopics(ctx, []string{w.name}, func(r *kgo.Record) error {
+		n, err := strconv.Atoi(string(r.Value))
+		if err != nil {
+			return permanentError{fmt.Errorf("unexpected record %.24q", r.Value)}
 		}
-		for r := range fetches.RecordsAll() {
-			if r.Offset >= remaining[r.Partition].Offset-1 {
-				delete(remaining, r.Partition)
-			}
-			if r.Attrs.IsControl() {
-				continue
-			}
-			n, err := strconv.Atoi(string(r.Value))
-			if err != nil {
-				return nil, permanentError{fmt.Errorf("unexpected record %.24q", r.Value)}
-			}
-			stored[n] = append(stored[n], idPosition{r.Partition, r.Offset})
-		}
-	}
-	return stored, nil
+		stored[n] = append(stored[n], idPosition{r.Partition, r.Offset})
+		return nil
+	})
 }
 
 // idChecker checks that every acknowledged ID has exactly one record. The zero value is ready.

@@ -100,7 +100,7 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 			return campaign.Result{}, err
 		}
 	}
-	return r.execute(ctx, r, withIDWorkloads(newWorkloads(o.Nodes)))
+	return r.execute(ctx, r, withVersion3Workloads(newWorkloads(o.Nodes)))
 }
 
 // execute plays s under the given load. It first replaces the process with a copy that runs in private namespaces.

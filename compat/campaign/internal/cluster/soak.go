@@ -81,6 +81,7 @@ func newRoundWorkloads(round int) map[string]workload {
 		"queue":      &queueWorkload{shareConsumers: 1},
 		"ordered":    &orderedWorkload{},
 		"transfer":   &transferWorkload{},
+		"schedules":  &scheduleWorkload{},
 	}
 }
 
@@ -177,7 +178,7 @@ func (s *soakScenario) deleteRoundData(ctx context.Context) error {
 	defer cl.Close()
 	err = deleteTopics(ctx, kadm.NewClient(cl), "quorum", "compaction", tieredStream, jobStream.Name, deadLetterStream.Name,
 		orderedStream.Name, transferTopic, copyTopic)
-	return errors.Join(err, s.felixctl(ctx, "cache rm cache --yes"))
+	return errors.Join(err, deleteTopics(ctx, kadm.NewClient(cl), scheduleTopics...), s.felixctl(ctx, "cache rm cache --yes"))
 }
 
 func (s *soakScenario) summary() string {

@@ -39,7 +39,7 @@ const (
 	newConfigCommand = "topic set " + limitedTopic + " --set felix.retention.jobs.bytes=0 --yes"
 )
 
-// uncheckedTopic gets the writes whose IDs must be ignored.
+// uncheckedTopic gets the writes whose IDs must be ignored, and the schedules that must be rejected.
 const uncheckedTopic = "unchecked"
 
 // maxElections limits the restarts after which a given release must lead the controllers. Each has an even chance.
@@ -127,7 +127,7 @@ func (r *upgradeScenario) stages(ctx context.Context) ([]upgradeStage, error) {
 	if !r.finalized {
 		stages = append(stages, upgradeStage{"finalize", r.finalize})
 	}
-	stages = append(stages, upgradeStage{"record IDs", r.startIDWorkloads})
+	stages = append(stages, upgradeStage{"new features", r.startVersion3Workloads})
 	if !r.finalized {
 		stages = append(stages, upgradeStage{"downgrade rejected", r.rejectDowngrades})
 	}
@@ -273,7 +273,7 @@ func (r *upgradeScenario) checkGates(ctx context.Context) error {
 		if err := r.expectRejection(ctx, n, newConfigCommand, "felixctl "+finalizeCommand); err != nil {
 			return err
 		}
-		if err := r.expectNoIDs(ctx, n); err != nil {
+		if err := errors.Join(r.expectNoIDs(ctx, n), r.expectNoSchedules(ctx, n)); err != nil {
 			return err
 		}
 	}
@@ -305,9 +305,26 @@ func (r *upgradeScenario) expectNoIDs(ctx context.Context, n *node) error {
 	})
 }
 
-// startIDWorkloads adds senders with record IDs, which then run through the remaining restarts.
-func (r *upgradeScenario) startIDWorkloads(ctx context.Context) error {
-	for name, w := range newIDWorkloads() {
+// expectNoSchedules requires n to reject a schedule, with a message that names the remedy.
+func (r *upgradeScenario) expectNoSchedules(ctx context.Context, n *node) error {
+	api, request := harness.HTTPAPI{n.ip + httpPort}, "PUT /topics/"+uncheckedTopic+"/schedules/early"
+	return await(ctx, "the rejection of a schedule by "+n.name, func(ctx context.Context) error {
+		response, _, err := api.Do(ctx, request, nil, []byte(`{"every_ms":1000,"value":"a"}`))
+		if err == nil {
+			return permanentError{fmt.Errorf("%s set a schedule before the version was finalized: %s", n.name, response)}
+		}
+		failure, responded := errors.AsType[*harness.HTTPError](err)
+		if !responded || failure.Status != http.StatusBadRequest || !strings.Contains(failure.Message, finalizeCommand) {
+			return err
+		}
+		logf("  %s: %s", n.name, failure.Message)
+		return nil
+	})
+}
+
+// startVersion3Workloads adds record IDs and schedules, which then run through the remaining restarts.
+func (r *upgradeScenario) startVersion3Workloads(ctx context.Context) error {
+	for name, w := range newVersion3Workloads() {
 		if err := w.start(ctx, r.deployment); err != nil {
 			return err
 		}
@@ -372,6 +389,9 @@ func (r *upgradeScenario) finalize(ctx context.Context) error {
 		return err
 	}
 	if err := r.expectRejection(ctx, r.nodes[0], newConfigCommand, "felixctl "+finalizeCommand); err != nil {
+		return err
+	}
+	if err := r.expectNoSchedules(ctx, r.nodes[0]); err != nil {
 		return err
 	}
 	if err := errors.Join(r.felixctl(ctx, "%s --yes", finalizeCommand), r.felixctl(ctx, newConfigCommand)); err != nil {

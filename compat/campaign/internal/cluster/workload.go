@@ -75,6 +75,21 @@ func newMoveWorkloads() map[string]workload {
 	}
 }
 
+// newVersion3Workloads returns the workloads that need metadata version 3.
+func newVersion3Workloads() map[string]workload {
+	return map[string]workload{
+		"ids":           &idWorkload{name: "ids"},
+		"ids-compacted": &idWorkload{name: "ids-compacted", compacted: true},
+		"schedules":     &scheduleWorkload{},
+	}
+}
+
+// withVersion3Workloads adds those to workloads, and returns it.
+func withVersion3Workloads(workloads map[string]workload) map[string]workload {
+	maps.Copy(workloads, newVersion3Workloads())
+	return workloads
+}
+
 // unreplicated names the stream that has one replica.
 const unreplicated = "single"
 
