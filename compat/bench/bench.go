@@ -76,6 +76,7 @@ var benchmarks = []benchmark{
 	{"cache", (*bench).keyValueCache, false},
 	{"http", (*bench).httpAPI, false},
 	{"ids", (*bench).recordIDs, false},
+	{"schedules", (*bench).schedules, false},
 	{"http-json", (*bench).jsonOverHTTP, false},
 	{"lists", (*bench).lists, false},
 	{"transitive", (*bench).transitiveCheck, false},

@@ -51,6 +51,11 @@ func (v variant) named(name string) variant {
 	return v
 }
 
+// is reports whether v is other, or its copy for the -baseline binary.
+func (v variant) is(other variant) bool {
+	return v.name == other.name || v.name == baselineName(other.name)
+}
+
 // trial measures one server for about the given time.
 type trial func(ctx context.Context, window time.Duration) (report.Figures, error)
 

@@ -83,7 +83,7 @@ func (b *bench) deployFelixCluster(ctx context.Context, d *deployment) (err erro
 	}
 	addr := d.cluster.Nodes[0].ListenerAddr
 	d.felix = server.Server{
-		DataDir: d.cluster.DataDir(), Native: addr("native"), API: addr("api"), Metrics: addr("metrics"),
+		DataDir: d.cluster.DataDir(), Native: addr("native"), API: addr("api"), Metrics: addr("metrics"), HTTP: addr("http"),
 	}
 	return d.setUpFelix(ctx, "Quorum")
 }

@@ -46,6 +46,11 @@ var headlines = []headline{
 	{"Jobs over HTTP", "http/job", ""},
 	{"Writes with IDs over HTTP", "ids/http", "felix, without IDs"},
 	{"Writes with IDs from Go", "ids/jetstream", "jetstream"},
+	{"100,000 simultaneous ticks of schedules", "schedules/simultaneous", ""},
+	{"Lateness of 1,000 ticks per second, on one node", "schedules/lateness/nodes-1", ""},
+	{"Lateness of 1,000 ticks per second, on three nodes", "schedules/lateness/nodes-3", ""},
+	{"An idle node with 100,000 schedules", "schedules/waiting", ""},
+	{"Setting schedules over HTTP", "schedules/set", ""},
 	{"Start-up with no data", "startup/empty", "kafka"},
 	{"Restart with 8 GB in 1,000 partitions", "storage/restart-8GB", "kafka"},
 	{"Restart with 24 GB in 1,000 partitions", "storage/restart-24GB", ""},
@@ -155,6 +160,7 @@ var references = map[string]string{
 	"felix, alone": "the tenant alone", "felix, leader": "the leader",
 	"felix, empty": "a cache with one key", "felix, 8 GB": "the restart with 8 GB",
 	"felix, untiered": "an untiered topic", "felix, HTTP download": "a plain download",
+	"felix, single publishes": "pipelined single publishes", "felix, single records": "writes of single records",
 	"floor": "a server that only appends requests to a file",
 }
 
