@@ -75,7 +75,8 @@ func (h handler) inspect(ctx context.Context, _ ids.NodeID, q api.ShardQuery) (s
 		for _, name := range slices.Sorted(maps.Keys(tallies)) {
 			s.Queues = append(s.Queues, stateOf(name, tallies[name]))
 		}
-		return s, nil
+		s.Schedules, err = h.countSchedules(ctx, shard)
+		return s, err
 	}
 	t, exists := tallies[q.Queue]
 	if !exists || t.Retired {
@@ -106,6 +107,15 @@ func (h handler) tallies(ctx context.Context, shard *broker.Shard, end ids.Offse
 		return map[string]queue.Tally{}, nil
 	}
 	return h.Queues.Tallies(ctx, shard.ID(), end)
+}
+
+// countSchedules counts the schedules that have a next tick. They are in the queue state log of partition 0.
+func (h handler) countSchedules(ctx context.Context, shard *broker.Shard) (int64, error) {
+	if shard.ID().Partition != 0 || !h.Broker.Files().HasLog(shard.ID().WithKind(ids.QueueLog)) {
+		return 0, nil
+	}
+	n, err := h.Queues.Schedules().Count(ctx, shard.Topic())
+	return int64(n), err
 }
 
 // resolve returns the offset of a query's position, which may be outside the range in s.

@@ -51,6 +51,8 @@ type ShardState struct {
 	Requested, Offset ids.Offset
 	Records           apitypes.RecordCount // below Offset
 	Queues            []QueueState
+	// Schedules counts those with a next tick. Only partition 0 has any, and a query for a queue omits them.
+	Schedules int64
 }
 
 // QueueState describes what a queue has below ShardState.Offset; see queue.Tally.

@@ -161,5 +161,11 @@ func (c *call) describeDeletion(t *metadata.Topic, e *apitypes.Effect) int64 {
 	}
 	e.Summary = fmt.Sprintf(format, t.FullName(), records)
 	c.addQueueLoss(e, t, states)
+	if n := states[0].Schedules; n > 0 {
+		// A topic without records may have a yearly schedule. Each next tick is a job that would never run, so a request
+		// that accepts no loss of jobs does not delete the schedule either.
+		e.Summary += ", and its " + units.CountNoun(n, "schedule") + " with a next tick"
+		e.UnfinishedJobs = addJobs(e.UnfinishedJobs, n)
+	}
 	return records.Count
 }

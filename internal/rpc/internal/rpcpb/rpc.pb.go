@@ -3603,6 +3603,7 @@ type ActionState struct {
 	Offset        *int64                   `protobuf:"varint,4,opt,name=offset" json:"offset,omitempty"`
 	Records       *ActionState_RecordCount `protobuf:"bytes,5,opt,name=records" json:"records,omitempty"`
 	Queues        []*ActionState_Queue     `protobuf:"bytes,6,rep,name=queues" json:"queues,omitempty"`
+	Schedules     *int64                   `protobuf:"varint,7,opt,name=schedules" json:"schedules,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3677,6 +3678,13 @@ func (x *ActionState) GetQueues() []*ActionState_Queue {
 		return x.Queues
 	}
 	return nil
+}
+
+func (x *ActionState) GetSchedules() int64 {
+	if x != nil && x.Schedules != nil {
+		return *x.Schedules
+	}
+	return 0
 }
 
 type ActionChange struct {
@@ -19186,14 +19194,15 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"countBytes\x1a4\n" +
 	"\bPosition\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value\"\xa2\x04\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value\"\xc0\x04\n" +
 	"\vActionState\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\x03R\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x03R\x03end\x12\x1c\n" +
 	"\trequested\x18\x03 \x01(\x03R\trequested\x12\x16\n" +
 	"\x06offset\x18\x04 \x01(\x03R\x06offset\x12<\n" +
 	"\arecords\x18\x05 \x01(\v2\".felix.rpc.ActionState.RecordCountR\arecords\x124\n" +
-	"\x06queues\x18\x06 \x03(\v2\x1c.felix.rpc.ActionState.QueueR\x06queues\x1a<\n" +
+	"\x06queues\x18\x06 \x03(\v2\x1c.felix.rpc.ActionState.QueueR\x06queues\x12\x1c\n" +
+	"\tschedules\x18\a \x01(\x03R\tschedules\x1a<\n" +
 	"\vRecordCount\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x03R\x05count\x12\x17\n" +
 	"\aat_most\x18\x02 \x01(\bR\x06atMost\x1a\x82\x02\n" +
