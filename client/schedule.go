@@ -82,7 +82,7 @@ func (c *Client) SetSchedule(ctx context.Context, s Stream, schedule Schedule) (
 	case err != nil:
 		return ScheduleInfo{}, err
 	case len(page.Schedules) != 1:
-		return ScheduleInfo{}, fmt.Errorf("%w: the response has %d schedules instead of one", ErrProtocol, len(page.Schedules))
+		return ScheduleInfo{}, fmt.Errorf("%w: the response has %d schedules", ErrProtocol, len(page.Schedules))
 	}
 	return newScheduleInfo(&page.Schedules[0]), nil
 }

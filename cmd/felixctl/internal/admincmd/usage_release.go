@@ -18,12 +18,12 @@ func (a *app) usageReleaseCommand() *cobra.Command {
 	var in apitypes.Release
 	var dryRun bool
 	cmd := &cobra.Command{
-		Use: "release TENANT [USER]", Short: "Delete a user's groups and transactional IDs",
+		Use: "release TENANT [USER]", Short: "Delete a user's groups, transactional IDs and schedules",
 		Args:    cli.OneToNArgs(2),
 		Example: "  felixctl usage release acme shop --dry-run\n  felixctl usage release acme --no-user",
-		Long: `Delete the Kafka groups, transactional IDs and queue groups of an account in "felixctl usage ls",
-with their offsets and dead letters. Objects in use are kept unless --force is set. Open transactions are
-always kept.
+		Long: `Delete the Kafka groups, transactional IDs, queue groups and schedules of an account in
+"felixctl usage ls", with their offsets and dead letters. Objects in use, such as a schedule with a next tick,
+are kept unless --force is set. Open transactions are always kept.
 
 The account's topics, caches, users and access rules are listed, but not deleted. --json shows up to 1,000
 names in each row.`,
@@ -31,9 +31,10 @@ names in each row.`,
 	f := cmd.Flags()
 	f.BoolVar(&dryRun, "dry-run", false, "list what the account holds, and change nothing")
 	f.BoolVar(&in.NoUser, "no-user", false, "select what is charged to no user, such as the state of anonymous clients")
-	f.BoolVar(&in.TransactionalIDs, "transactional-ids", false, "select only transactional IDs, and keep all groups")
+	f.BoolVar(&in.TransactionalIDs, "transactional-ids", false,
+		"select only transactional IDs, and keep all groups and schedules")
 	f.BoolVar(&in.Force, "force", false,
-		"also delete groups and transactional IDs in use; their clients may then skip or repeat records")
+		"also delete objects in use, which stops schedules; clients may then skip or repeat records")
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		in.Tenant, in.User = args[0], strings.TrimPrefix(strings.Join(args[1:], ""), "user:")
 		if in.NoUser != (in.User == "") {

@@ -47,7 +47,7 @@ func Commands(shared *cli.App) []*cobra.Command {
 	a := &app{shared}
 	return cli.ForServer(cli.NativeServer,
 		a.WithNamespaceFlag(a.topologyCommand(), a.inspectCommand(),
-			a.queueCommand(), a.benchCommand())...)
+			a.queueCommand(), a.scheduleCommand(), a.benchCommand())...)
 }
 
 // Dial connects and authenticates to the native listener. The caller must call Disconnect.

@@ -137,7 +137,8 @@ func (f *ProduceFlags) checkID(cmd *cobra.Command, message []string) error {
 	return nil
 }
 
-func parseHeaders(list []string) ([]kgo.RecordHeader, error) {
+// ParseHeaders parses the values of --header.
+func ParseHeaders(list []string) ([]kgo.RecordHeader, error) {
 	out := make([]kgo.RecordHeader, 0, len(list))
 	for _, kv := range list {
 		k, v, ok := strings.Cut(kv, "=")
@@ -154,7 +155,7 @@ func (a *Commands) produce(cmd *cobra.Command, f *ProduceFlags, args []string) (
 		return err
 	}
 	w := &producer{flags: f, lastProgress: time.Now()}
-	if w.headers, err = parseHeaders(f.headers); err != nil {
+	if w.headers, err = ParseHeaders(f.headers); err != nil {
 		return err
 	}
 	for _, e := range []*fieldEncoder{&f.input.keySchema, &f.input.valueSchema} {

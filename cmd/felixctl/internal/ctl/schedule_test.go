@@ -1,0 +1,117 @@
+package ctl
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/cmd/felixctl/internal/nativecmd"
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+func TestScheduleCommands(t *testing.T) {
+	s := newServer(t)
+	c := s.configFlag()
+	run := runner(t, c)
+	run(cli.ExitNotFound, "schedule set billing sweep --every 10m", "billing")
+	run(cli.ExitOK, "topic create billing")
+	run(cli.ExitOK, "schedule ls billing --json", "[]")
+	run(cli.ExitOK, "schedule set billing sweep --every 90m --at 2999-01-05T09:00:00.0001+01:00",
+		"its next tick is at 2999-01-05T08:00:00.001Z")
+	expectRun(t, cli.ExitOK, "\x1b[2J\xff", []string{
+		"schedule", "set", "billing", "night\u202ely", "-", "--cron", "30 2 * * *", "--time-zone", "Europe/Berlin", "-H", "a=\x1b", c,
+	}, `night\u202ely`)
+	run(cli.ExitOK, "schedule get billing night\u202ely", `\x1b[2J\xff`, `a=\x1b`, "cron 30 2 * * * (Europe/Berlin)")
+	due := time.Now().Add(-time.Minute).UTC().Format(time.RFC3339)
+	run(cli.ExitOK, "schedule set billing renew c17 --at "+due)
+	testutil.Eventually(t, "the tick", func() bool {
+		return strings.Contains(run(cli.ExitOK, "schedule describe billing renew").out, "done")
+	})
+	run(cli.ExitOK, "schedule set billing renew c17 --at "+due, "has already been written")
+	run(cli.ExitOK, "schedule ls billing", "NEXT TICK", "once at "+due, "every 90min from 2999-", `night\u202ely`)
+	rows := decode[[]nativecmd.ScheduleRow](t, run(cli.ExitOK, "schedule ls billing --json"))
+	if r := rows[1]; len(rows) != 3 || rows[0].ValueBase64 != "G1sySv8=" || rows[2].EveryMs != 90*60_000 ||
+		*r.Value != "c17" || r.NextTick != nil || r.LastTick.Format(time.RFC3339) != due || *r.LastOffset != 0 {
+		t.Errorf("got %+v", rows)
+	}
+
+	results := decode[[]cli.DeleteResult](t, run(cli.ExitNotFound, "schedule rm billing typo sweep sweep --json", "does not exist"))
+	if len(results) != 2 || results[0].Deleted || !results[1].Deleted {
+		t.Errorf("got %+v", results)
+	}
+	run(cli.ExitNotFound, "schedule describe billing sweep", `schedule "sweep" of billing does not exist`)
+	run(cli.ExitOK, "schedule rm billing renew", "deleted")
+}
+
+func TestInvalidScheduleNamesTheFlag(t *testing.T) {
+	s := newServer(t)
+	s.CreateStream("billing", 1)
+	const cron = "--cron=0 0 * * *"
+	for want, cases := range map[string][]string{
+		"needs --at, --every or --cron": {"v"},
+		"--every must be":               {"--every=0", "--every=999ms", "--every=1000000h", "--every=0s|--at=2999-01-01"},
+		"--every":                       {"--every=-1h", "--every=often"},
+		"invalid --at":                  {"--at=", "--at=noon", "--at=0001-01-01|--every=1h"},
+		"--at is 2001":                  {"--at=2001-01-01"},
+		"--cron cannot be combined":     {cron + "|--every=1h", cron + "|--at=2999-01-01"},
+		"--cron is empty":               {"--cron="},
+		`--cron "every_ms" is invalid`:  {"--cron=every_ms"},
+		"never matches":                 {"--cron=0 0 30 2 *"},
+		"set --every":                   {"--cron=@every 1h"},
+		"set --time-zone":               {"--cron=TZ=UTC 0 0 * * *"},
+		`--time-zone "Mars" is unknown`: {cron + "|--time-zone=Mars"},
+		"--time-zone is empty":          {cron + "|--time-zone="},
+		"--time-zone applies only":      {"--at=2999-01-01|--time-zone=UTC"},
+		"--header":                      {cron + "|--header=x", cron + "|--header=felix-tick=1"},
+		"unexpected argument":           {cron + "|a|b"},
+	} {
+		for _, args := range cases {
+			expectRun(t, cli.ExitUsage, "",
+				append([]string{"schedule", "set", "billing", "s", s.configFlag()}, strings.Split(args, "|")...), want)
+		}
+	}
+	set := []string{"schedule", "set", "billing", "s", "-", cron, s.configFlag()}
+	expectRun(t, cli.ExitRejected, strings.Repeat("x", 16<<10+1), set, "16 KiB")
+	runner(t, s.configFlag())(cli.ExitOK, "schedule ls billing --json", "[]")
+	expectRun(t, cli.ExitOK, strings.Repeat("x", 16<<10), set)
+}
+
+func TestScheduleListReadsEveryPage(t *testing.T) {
+	s := newServer(t)
+	stream := s.CreateStream("billing", 1)
+	c, err := client.Connect(t.Context(), s.ClientConfig())
+	testutil.Must(t, err)
+	defer c.Close()
+	const count = 70 // a page holds about 30 of this size
+	var wg sync.WaitGroup
+	for i := range count {
+		wg.Go(func() {
+			schedule := client.Schedule{Name: fmt.Sprint(i), Every: time.Hour, Value: make([]byte, 16<<10)}
+			if _, err := c.SetSchedule(t.Context(), stream, schedule); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	wg.Wait()
+	if got := strings.Count(runner(t, s.configFlag())(cli.ExitOK, "schedule ls billing").out, "every 1h"); got != count {
+		t.Errorf("got %d rows, want %d", got, count)
+	}
+}
+
+func TestDeletionsNameTheSchedulesThatTheyLose(t *testing.T) {
+	s := newServer(t)
+	run := runner(t, s.configFlag())
+	run(cli.ExitOK, "topic create billing --partitions 2")
+	run(cli.ExitOK, "schedule set billing a --every 365d")
+	run(cli.ExitOK, "schedule set billing b --every 365d")
+	run(cli.ExitUsage, "topic delete billing", "(0 records), and its 2 schedules with a next tick")
+
+	user := strings.TrimPrefix(decode[nativecmd.ScheduleRow](t, run(cli.ExitOK, "schedule get billing a --json")).Author, "user:")
+	run(cli.ExitOK, "usage release default "+user+" --yes", "kept: has a next tick", "billing/a, billing/b")
+	run(cli.ExitUsage, "usage release default "+user+" --force", "2 schedules (billing/a, billing/b)")
+	run(cli.ExitOK, "topic delete billing --yes")
+}
