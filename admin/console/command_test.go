@@ -58,6 +58,7 @@ func TestShownCommandsAreListed(t *testing.T) {
 				commands[a.command(r).String()] = true
 			}
 		}
+		commands[listSchedulesCommand(r).String()], commands[setScheduleCommand(r).String()] = true, true
 		shown := shownRecords{}.add([]row{{Shard: 1, Offset: 8}, {Shard: 1, Offset: 7}})
 		inMemory, _ := memoryCommand(r, 3)
 		for _, c := range []string{tailCommand(r).String(), shown.commands(r), searchCommand(r, shown, true), inMemory} {

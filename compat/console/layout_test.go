@@ -49,6 +49,7 @@ func fillWithLongData(t *testing.T, c cluster) (secret string) {
 		felixctl queue reject TOPIC GROUP.jobs 2:0
 		felixctl queue nack TOPIC GROUP.jobs 0:1 --delay 1h --attempt 1 --error "$(seq -f "  at line %g" 12)"
 		felixctl queue set TOPIC GROUP.jobs --order key
+		felixctl schedule set TOPIC GROUP.KEY 'VALUE' --cron '0,5,10,15,20,25,30,35,40,45,50,55 0 1 1 *' --time-zone America/Argentina/Buenos_Aires
 		felixctl cache create CACHE; felixctl cache put CACHE session:KEY:KEY:KEY 'VALUE'
 		felixctl counter add CACHE session:KEY:KEY:KEY 9007199254740991
 		echo '{"type":"record","name":"GROUP","fields":[{"name":"CACHE","type":"string"}]}' > DIR/long.avsc
@@ -106,6 +107,7 @@ func TestEveryPageFitsTheWindowWithLongNamesAndLargeValues(t *testing.T) {
 		{"publish", topic + "/publish", longTopic + "-value", nil},
 		{"partitions", topic + "/shards", "online", nil},
 		{"consumers", topic + "/consumers", "no committed offset", nil},
+		{"schedules", topic + "/schedules", "Buenos_Aires", nil},
 		{"settings", topic + "/settings", "retention.ms", nil},
 		{"config", topic + "/settings", "retention.ms", []string{"Edit"}},
 		{"trim", topic + "/trim?before=2", "Delete records", nil},

@@ -1,0 +1,53 @@
+package integration
+
+import (
+	"fmt"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/server/servertest"
+)
+
+// scheduleSetter creates the topic billing, and returns a function that sets its schedules.
+func scheduleSetter(t *testing.T, node *servertest.Server) func(client.Schedule) {
+	stream := node.CreateStream("billing", 2)
+	c := must[*client.Client](t)(client.Connect(t.Context(), node.ClientConfig()))
+	t.Cleanup(func() { _ = c.Close() })
+	return func(s client.Schedule) { must[client.ScheduleInfo](t)(c.SetSchedule(t.Context(), stream, s)) }
+}
+
+func TestSchedulesAreListedInPagesForReadersOnly(t *testing.T) {
+	t.Parallel()
+	const path, object = "/streams/default/billing/schedules", ":stream:default/default/billing"
+	node := servertest.Start(t)
+	set := scheduleSetter(t, node)
+	b := signIn(t, node, "reader", createUser(t, node, "reader", "stream.subscribe"+object))
+	b.get(path).want(http.StatusOK, "No schedules", "felixctl schedule set billing")
+
+	set(client.Schedule{Name: " <b>once", At: time.Now().Add(-time.Minute), Value: []byte("<i>")})
+	for i := range 50 {
+		set(client.Schedule{Name: fmt.Sprintf(" s%02d&", i), Every: 1500 * time.Millisecond, At: time.Date(2999, 1, 1, 0, 0, 0, 0, time.UTC)})
+	}
+	b.await(path, "done", "/records/0/0").without("<b>once", "<i>", "s49&").
+		want(http.StatusOK, "<b>once", "every 1500ms", "2999-01-01 00:00:00 UTC", "?cursor=+s49%26")
+	b.get(path+"?cursor=+s49%26").want(http.StatusOK, "s49&", "First page").without("s48", "Next page")
+	b.get(path+"?cursor=z").want(http.StatusOK, "s00&").without("First page")
+	b.get(path+"?cursor=%ff").want(http.StatusOK, "UTF-8")
+
+	signIn(t, node, "writer", createUser(t, node, "writer", "stream.publish"+object)).get(path).
+		want(http.StatusOK, "You do not have the permission stream.subscribe").without("s00", "No schedules")
+}
+
+func TestTopicIsNotDeletedWithAScheduleThatItsPreviewLacked(t *testing.T) {
+	t.Parallel()
+	const path = "/streams/default/billing/settings"
+	node := servertest.Start(t)
+	set, b := scheduleSetter(t, node), signInByLink(t, node)
+	empty := b.get(path).without("with a next tick")
+	set(client.Schedule{Name: "yearly", Every: 365 * 24 * time.Hour})
+	b.confirmPage(empty, "delete", "confirm", "billing").
+		want(http.StatusUnprocessableEntity, "1 schedule with a next tick, which is more than was confirmed")
+	b.confirm(path, "delete", "confirm", "billing").want(http.StatusOK, "Deleted the topic")
+}

@@ -1,0 +1,24 @@
+package console
+
+import "testing"
+
+func TestSchedulesShowTheirTicks(t *testing.T) {
+	shared.run(t, `felixctl topic create renewals
+		felixctl schedule set renewals nightly close-day --cron '30 2 * * *' --time-zone Europe/Berlin
+		felixctl schedule set renewals renew-c17 '{"customer":"c17"}' --at 2999-01-05T09:00:00Z
+		felixctl schedule set renewals '<img src=x onerror=alert(1)>' '<script>alert(1)</script>' --every 10m`)
+	p := shared.admin(t)
+	p.open("/streams/default/renewals")
+	p.click("Schedules")
+	p.seeRow("nightly", "close-day", "30 2 * * *", "Europe/Berlin")
+	p.seeRow("renew-c17", "once", "2999-01-05 09:00:00 UTC")
+	p.seeRow("<img src=x onerror=alert(1)>", "<script>alert(1)</script>", "every 10m")
+
+	p.withoutReload(func() {
+		shared.run(t, `felixctl schedule set renewals welcome hello --at "$(date -u +%FT%TZ)"`)
+		p.seeRow("welcome", "done")
+	})
+	p.screenshot("schedules")
+	p.eval(`document.querySelector("#schedules td a").click() ?? true`)
+	p.see("felix-tick", "hello")
+}
