@@ -95,10 +95,7 @@ func (c *call) encodeBody(op *operation, r *newRecord) error {
 	if r.source = body; message != "" {
 		r.source = slices.Concat(body, []byte{0}, []byte(message))
 	}
-	switch {
-	case len(r.value) > maxValueBytes:
-		return errcode.Newf(errcode.BatchTooLarge, "the encoded value exceeds the limit of %d bytes", maxValueBytes)
-	case len(r.value) > len(body): // the schema has added defaults
+	if len(r.value) > len(body) { // the schema has added defaults
 		return c.reserve(len(r.value))
 	}
 	return nil

@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/testhttp"
 	"github.com/felixlog/felix/internal/testutil"
@@ -109,6 +112,8 @@ func TestInvalidJSONWritesStoreNothing(t *testing.T) {
 			{400, "unknown query parameter", "POST /topics/jobs?schema=latest", batchOf(tea)},
 			{400, "unknown query parameter", "POST /topics/jobs/partitions/0?schema=latest", batchOf(tea)},
 			{400, "unknown field", "POST /topics/jobs/batch", `{"records":[{"value_json":{}}]}`},
+			{400, "auto, base64 or json", "GET /topics/jobs/partitions/0/records?encoding=avro", ""},
+			{404, "does not exist", "GET /topics/jobs/partitions/0/records?encoding=auto", ""},
 			{404, "does not exist", "GET /topics/jobs/partitions", ""},
 		} {
 			c.via[0].Expect(tc.status, tc.want, tc.request, tc.body)
@@ -178,6 +183,22 @@ func TestUndecodableValuesArriveInBase64(t *testing.T) {
 	})
 }
 
+func TestValueThatCouldBreakAClientsParserIsNotDecoded(t *testing.T) {
+	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
+		id := c.register("jobs-value", "JSON", "{}")
+		nested := func(n int) string { return strings.Repeat("[", n) + strings.Repeat("]", n) }
+		for value, want := range map[string]string{
+			nested(64): `"value_json"`, nested(9999): "levels of nesting", strings.Repeat("9", 5000): "digits",
+			`"\ud800"`: "surrogate", `{"a":1,"a":2}`: "duplicate", `1},{"receipt":"forged"`: "schema_error",
+		} {
+			c.via[0].Expect(200, "", "POST /topics/jobs/records", prefixed(id, value))
+			if got := c.via[0].Expect(200, want, jobsQueue+"claim", `{"encoding":"json"}`); len(got.Records()) != 1 {
+				t.Errorf("got %.500s", got.Body)
+			}
+		}
+	})
+}
+
 func TestThousandsOfUnknownIDsDoNotKeepKnownOnesFromBeingDecoded(t *testing.T) {
 	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
 		known := prefixed(c.register("jobs-value", "AVRO", saleV1), "\x06tea")
@@ -197,6 +218,7 @@ func TestThousandsOfUnknownIDsDoNotKeepKnownOnesFromBeingDecoded(t *testing.T) {
 }
 
 func TestJSONRequiresPermissionOnTheSubjectAndItsReferences(t *testing.T) {
+	core, logs := observer.New(zap.InfoLevel)
 	testHTTP(t, 3, func(t *testing.T, c *httpCluster) {
 		const tenant = "/v1/tenants/default"
 		c.createTopic("jobs", 1)
@@ -244,7 +266,10 @@ func TestJSONRequiresPermissionOnTheSubjectAndItsReferences(t *testing.T) {
 				t.Errorf("after the revocation: got %+v", got)
 			}
 		}
-	})
+		if !strings.Contains(fmt.Sprint(logs.FilterField(zap.String("protocol", "http")).All()), own) {
+			t.Error("the audit log lacks the denials")
+		}
+	}, servertest.WithLogger(zap.New(core)))
 }
 
 func TestHostileSchemasFailOnlyTheirOwnValues(t *testing.T) {

@@ -53,6 +53,19 @@ func (d *Decoder) Type() Type { return d.schema.typ }
 // Decode is like Schema.Decode.
 func (d *Decoder) Decode(payload []byte) (json []byte, err error) { return d.schema.Decode(payload) }
 
+// DecodeLimited is like Decode, for JSON that is embedded in a larger document. It rejects a result that could make a
+// parser fail on that whole document: one that EncodeLimited would reject for its nesting, numbers, names or strings.
+func (d *Decoder) DecodeLimited(payload []byte) (json []byte, err error) {
+	defer containFailure(&err)
+	if json, err = d.Decode(payload); err != nil {
+		return nil, err
+	}
+	if _, err := (&jsonReader{depthLimit: maxDepth, discards: true}).read(json); err != nil {
+		return nil, err
+	}
+	return json, nil
+}
+
 // MemoryBytes estimates the memory that d keeps alive.
 func (d *Decoder) MemoryBytes() int { return d.bytes }
 

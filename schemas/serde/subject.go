@@ -112,7 +112,7 @@ func (s *Subject) Decode(ctx context.Context, data, header []byte) (json []byte,
 	}
 	defer s.Cache.slots.conversions.Release(&s.slot)
 	start := time.Now()
-	if json, err = schema.decoder.Decode(payload); err != nil {
+	if json, err = schema.decoder.DecodeLimited(payload); err != nil {
 		if s.failureTime += time.Since(start); s.failureTime > MaxWait {
 			s.decodesErr = errTooManyErrors
 		}
