@@ -51,3 +51,21 @@ func TestTopicIsNotDeletedWithAScheduleThatItsPreviewLacked(t *testing.T) {
 		want(http.StatusUnprocessableEntity, "1 schedule with a next tick, which is more than was confirmed")
 	b.confirm(path, "delete", "confirm", "billing").want(http.StatusOK, "Deleted the topic")
 }
+
+func TestScheduleShowsWhyItCannotWrite(t *testing.T) {
+	t.Parallel()
+	node := servertest.Start(t)
+	stream, api, conf := node.CreateStream("billing", 1), node.AdminConfig(), node.ClientConfig()
+	secret := createUser(t, node, "ann", "stream.publish:stream:default/default/billing")
+	conf.Token = must[*client.RenewingToken](t)(client.NewRenewingToken(client.Credentials{
+		URLs: api.URLs, HTTPClient: api.HTTPClient, User: "ann", Secret: client.StaticToken(secret),
+	}))
+	c := must[*client.Client](t)(client.Connect(t.Context(), conf))
+	defer c.Close()
+	must[client.ScheduleInfo](t)(c.SetSchedule(t.Context(), stream, client.Schedule{Name: "sweep", Every: time.Hour}))
+	b := signInByLink(t, node)
+	b.get("/streams/default/billing/schedules").want(http.StatusOK, "user:ann").without("cannot write")
+	node.CallAPI(http.MethodPost, "/v1/tenants/default/rbac/policies",
+		map[string]any{"subject": "user:ann", "action": "deny kafka.write", "object": "kafka-topic:default/billing"})
+	b.await("/streams/default/billing/schedules", "cannot write", "may no longer write")
+}
