@@ -40,6 +40,7 @@ var allCommandsScript = []string{
 	"queue redrive s# q 0:0", "queue reject s# q 0:0", "queue discard s# q 0:0", "queue ack s# q 0:0",
 	"queue cancel s# q 0:0", "queue ls s#", "queue set s# q --backoff 1s",
 	"queue describe s# q", "queue seek s# q latest --yes", "queue delete s# q --yes",
+	"schedule set s# n v --every 1h", "schedule ls s#", "schedule describe s# n", "schedule rm s# n",
 	"bench latency s# --records 5 --warmup 1", "bench ingest s# --records 5 --warmup 1",
 	"bench fanout s# --records 5 --warmup 1 --fanout 2",
 	"topic create k#", "topic list", "topic describe k#", "topic config k# --set retention.ms=90000",
