@@ -64,6 +64,7 @@ var benchmarks = []benchmark{
 	{"share", (*bench).shareGroup, true},
 	{"applications", (*bench).applications, true},
 	{"cluster", (*bench).replicatedCluster, true},
+	{"schemas", (*bench).schemaValidation, false},
 	{"neighbour", (*bench).noisyNeighbour, false},
 	{"startup", (*bench).startupTime, false},
 	{"footprint", (*bench).idleFootprint, false},

@@ -29,6 +29,7 @@ type variant struct {
 	zoned    bool // each Felix node is in its own zone, named by its ID
 	// fastRetries makes a Kafka cluster and its clients retry a transaction sooner than by default.
 	fastRetries bool
+	noBaseline  bool // it needs a feature that a -baseline binary may lack
 
 	autoTransport bool          // Felix's Go client chooses the transport
 	backoff       time.Duration // the longest retry delay of Felix's Go client; zero for the default
@@ -175,7 +176,7 @@ func (b *bench) selectVariants(all []variant) (selected []variant) {
 			continue
 		}
 		selected = append(selected, v)
-		if b.baseline != "" && v.Kind == server.Felix {
+		if b.baseline != "" && v.Kind == server.Felix && !v.noBaseline {
 			v.name, v.Binary = baselineName(v.name), b.baseline
 			selected = append(selected, v)
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/felixlog/felix/compat/bench/internal/load"
 	"github.com/felixlog/felix/compat/bench/internal/rawkafka"
 	"github.com/felixlog/felix/compat/bench/internal/report"
+	"github.com/felixlog/felix/compat/bench/internal/server"
 )
 
 // noSyncText states the durability of a comparison with Kafka.
@@ -71,15 +72,21 @@ func (b *bench) sameTopicTrials(spec load.Spec, figures func(*load.Result) repor
 		if err != nil {
 			return nil, err
 		}
-		spec, acknowledged := spec, int64(0)
+		spec := spec
 		err = b.newTopics(ctx, srv, &spec, topicConfigs(segmentBytes))
-		return func(ctx context.Context, window time.Duration) (report.Figures, error) {
-			res, err := b.load(ctx, srv, timed(spec, window))
-			if err != nil {
-				return nil, err
-			}
-			acknowledged += res.AllRecords
-			return figures(res), checkRecords(ctx, srv, acknowledged, spec.TopicNames()...)
-		}, err
+		return b.topicTrial(srv, spec, figures), err
+	}
+}
+
+// topicTrial returns a trial that runs spec on its new topics, and checks that they have every acknowledged record.
+func (b *bench) topicTrial(srv *server.Server, spec load.Spec, figures func(*load.Result) report.Figures) trial {
+	var acknowledged int64
+	return func(ctx context.Context, window time.Duration) (report.Figures, error) {
+		res, err := b.load(ctx, srv, timed(spec, window))
+		if err != nil {
+			return nil, err
+		}
+		acknowledged += res.AllRecords
+		return figures(res), checkRecords(ctx, srv, acknowledged, spec.TopicNames()...)
 	}
 }

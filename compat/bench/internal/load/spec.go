@@ -4,6 +4,7 @@
 package load
 
 import (
+	"encoding/binary"
 	"fmt"
 	"time"
 
@@ -58,6 +59,8 @@ type Spec struct {
 	Random bool `json:"random,omitempty"`
 	// Codec makes the raw client compress its batches. BatchBytes is their size before compression.
 	Codec string `json:"codec,omitempty"`
+	// SchemaID replaces the first five bytes of each value with the prefix of Confluent's serializers.
+	SchemaID int `json:"schema_id,omitempty"`
 	// Once makes Consume stop at the end of the topic, instead of starting again.
 	Once bool    `json:"once,omitempty"`
 	Rate float64 `json:"rate"` // total records per second
@@ -95,10 +98,18 @@ func (s *Spec) TopicNames() []string {
 
 // values returns the pool of record values.
 func (s *Spec) values() [][]byte {
+	generate := gen.Values
 	if s.Random {
-		return gen.RandomValues(s.RecordBytes)
+		generate = gen.RandomValues
 	}
-	return gen.Values(s.RecordBytes)
+	values := generate(s.RecordBytes)
+	if s.SchemaID != 0 {
+		for _, v := range values {
+			v[0] = 0
+			binary.BigEndian.PutUint32(v[1:], uint32(s.SchemaID))
+		}
+	}
+	return values
 }
 
 // Quantiles are latencies in milliseconds.
