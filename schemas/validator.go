@@ -245,10 +245,13 @@ func (v *Validator) call(ctx context.Context, req checkRequest) ([]bool, error) 
 		return make([]bool, len(req.Queries)), nil
 	}
 	registered, err := leader.Call(ctx, leader.Client{RPC: v.opts.RPC, Image: v.opts.Image}, checkMethod, shardID, req)
-	if err == nil && len(registered) != len(req.Queries) {
+	if err != nil {
+		return nil, err
+	}
+	if len(registered) != len(req.Queries) {
 		return nil, errMalformedCheck
 	}
-	return registered, err
+	return registered, nil
 }
 
 func (v *Validator) update(schemas []topicSchema, registered []bool) {
@@ -281,10 +284,10 @@ func (v *Validator) recheck(ctx context.Context) {
 	for tenant, schemas := range v.prune() {
 		for chunk := range slices.Chunk(schemas, schemaid.MaxUses) {
 			attempt, cancel := context.WithTimeout(ctx, checkTimeout)
-			_, err := v.lookUp(attempt, tenant, chunk)
+			_, _ = v.lookUp(attempt, tenant, chunk) // it logs an outage
 			cancel()
-			if err != nil && !errors.Is(err, errTopicDeleted) {
-				return // all tenants have the same leader
+			if ctx.Err() != nil {
+				return
 			}
 		}
 	}

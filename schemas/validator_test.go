@@ -30,6 +30,8 @@ type validatorFixture struct {
 	down   atomic.Bool
 	delay  time.Duration
 	sync   func() error
+	// truncates makes each response lack a result.
+	truncates bool
 }
 
 func withValidator(t *testing.T, test func(f *validatorFixture)) {
@@ -41,6 +43,9 @@ func withValidator(t *testing.T, test func(f *validatorFixture)) {
 			time.Sleep(f.delay)
 			if f.down.Load() {
 				return nil, errcode.New(errcode.NoLeader, "down")
+			}
+			if f.truncates {
+				req.Queries = req.Queries[1:]
 			}
 			return registry.serveCheck(ctx, from, req)
 		})()
@@ -254,6 +259,35 @@ func TestInvalidIDsDelayNeitherCachedOnesNorAnotherTenant(t *testing.T) {
 		producers.Wait()
 		if got := time.Since(start); got != 20*f.delay || len(f.accepted) != 1 {
 			t.Errorf("the invalid writes took %v, and %d IDs are cached", got, len(f.accepted))
+		}
+	})
+}
+
+func TestMalformedChecksAcceptNothing(t *testing.T) {
+	withValidator(t, func(f *validatorFixture) {
+		for extra, want := range []errcode.Kind{errcode.OK, errcode.InvalidRequest} {
+			req := checkRequest{Tenant: "t", Queries: make([]checkQuery, schemaid.MaxUses+extra)}
+			if _, err := f.serveCheck(f.t.Context(), "n", req); errcode.Of(err) != want {
+				t.Errorf("%d queries: got %v", len(req.Queries), err)
+			}
+		}
+		f.truncates = true
+		f.expect("unavailable", f.topic("t", "orders", "TopicNameStrategy"), valueUse(1))
+	})
+}
+
+func TestEveryCachedIDIsCheckedAgain(t *testing.T) {
+	withValidator(t, func(f *validatorFixture) {
+		for _, tenant := range []string{"t", "other"} {
+			topic := f.topic(tenant, "orders", "TopicNameStrategy")
+			for id := range int32(schemaid.MaxUses + 1) {
+				f.update([]topicSchema{topicSchemaOf(topic, new(valueUse(id+1)))}, []bool{true})
+			}
+		}
+		time.Sleep(recheckInterval)
+		synctest.Wait()
+		if len(f.accepted) != 0 {
+			t.Errorf("%d unregistered IDs are still cached", len(f.accepted))
 		}
 	})
 }

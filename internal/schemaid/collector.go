@@ -75,18 +75,22 @@ func (c *Collector) Reset(keys, values bool) {
 
 // Add collects the IDs of a record. A nil key or value is null, and needs none. headers may be nil.
 func (c *Collector) Add(record int, key, value []byte, headers *Headers) {
-	if c.enabled[Key] && key != nil && !c.repeats(Key, key, headers) {
+	if c.enabled[Key] && key != nil {
 		c.addPart(record, Key, key, headers)
 	}
-	if c.enabled[Value] && value != nil && !c.repeats(Value, value, headers) {
+	if c.enabled[Value] && value != nil {
 		c.addPart(record, Value, value, headers)
 	}
 }
 
-// repeats is the fast path for the usual batch, in which all records start with the same ID.
-func (c *Collector) repeats(part Part, data []byte, headers *Headers) bool {
+// Repeats reports whether a part of a record without headers adds nothing, because it needs no ID or starts with the
+// previous one. It can be inlined, and spares most records the call of Add.
+func (c *Collector) Repeats(part Part, data []byte) bool {
+	if !c.enabled[part] {
+		return true
+	}
 	n := prefixNumber(data)
-	return n > 0 && n == c.recent[part] && headers == nil
+	return n > 0 && n == c.recent[part]
 }
 
 func (c *Collector) addPart(record int, part Part, data []byte, headers *Headers) {

@@ -70,6 +70,22 @@ func TestCollectorReportsTheFirstFault(t *testing.T) {
 	}
 }
 
+func TestOnlyThePreviousIDOfAPartRepeats(t *testing.T) {
+	var c Collector
+	c.Reset(true, true)
+	if c.Repeats(Value, []byte("tea")) || c.Repeats(Value, withID(1)) {
+		t.Error("the first value repeats")
+	}
+	c.Add(0, withID(1), withID(2), nil)
+	if !c.Repeats(Key, withID(1)) || !c.Repeats(Value, withID(2)) || c.Repeats(Value, withID(1)) {
+		t.Errorf("wrong result with %+v", c)
+	}
+	c.Reset(true, false)
+	if c.Repeats(Key, withID(1)) || !c.Repeats(Value, []byte("tea")) {
+		t.Error("wrong result after Reset")
+	}
+}
+
 func TestCollectorLimitsDifferentIDs(t *testing.T) {
 	var c Collector
 	for range 2 { // Reset must forget everything

@@ -61,7 +61,9 @@ func FuzzParse(f *testing.F) {
 		var c Collector
 		c.Reset(false, true)
 		c.Add(0, nil, withID(1), nil)
-		c.Add(1, nil, data, headers)
+		if hasHeader || !c.Repeats(Value, data) {
+			c.Add(1, nil, data, headers)
+		}
 		if !errors.Is(c.Fault.Err, err) || err == nil && c.Uses[len(c.Uses)-1].ID != id {
 			t.Fatalf("parsed %v, %v, but collected %+v", id, err, c)
 		}

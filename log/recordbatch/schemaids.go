@@ -25,21 +25,21 @@ func CollectSchemaIDs(batch []byte, c *schemaid.Collector) error {
 
 // collectSchemaIDs adds the record to c. p is the buffer that s was parsed from.
 func (s *recordLayout) collectSchemaIDs(c *schemaid.Collector, index int, p []byte) {
-	var key, value []byte
-	if s.keyLen >= 0 {
-		key = p[s.key : s.key+int(s.keyLen)]
-	}
-	if s.valueLen >= 0 {
-		value = p[s.value : s.value+int(s.valueLen)]
-	}
-	if s.headerCount == 0 {
-		c.Add(index, key, value, nil)
+	key, value := p[s.key:s.key+int(max(s.keyLen, 0))], p[s.value:s.value+int(max(s.valueLen, 0))]
+	if s.headerCount == 0 && c.Repeats(schemaid.Key, key) && c.Repeats(schemaid.Value, value) {
 		return
 	}
+	s.addSchemaIDs(c, index, p)
+}
+
+// addSchemaIDs is the slow path of collectSchemaIDs.
+func (s *recordLayout) addSchemaIDs(c *schemaid.Collector, index int, p []byte) {
+	var r Record
+	s.fillRecord(&r, p)
 	var headers schemaid.Headers
-	it := HeaderIterator{p[s.headers:s.end], int(s.headerCount)}
+	it := r.Headers()
 	for h, ok := it.Next(); ok; h, ok = it.Next() {
 		headers.Add(h.Key, h.Value)
 	}
-	c.Add(index, key, value, &headers)
+	c.Add(index, r.Key, r.Value, &headers)
 }
