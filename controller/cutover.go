@@ -17,7 +17,7 @@ func editCutover(b *metadata.Builder, m *metadata.Mirror, edit func(*metadata.Cu
 	next := *old
 	if edit(&next.Cutover); next.Cutover != old.Cutover {
 		if !next.Cutover.PromoteAll {
-			next.LeftOut = nil
+			next.LeftOut, next.Cutover.NoSchedules = nil, false
 		}
 		b.PutMirror(&next)
 	}
@@ -28,6 +28,11 @@ func stopMirror(b *metadata.Builder, c metadata.StopMirror) error {
 	if err != nil {
 		return err
 	}
+	if c.NoSchedules {
+		if err := b.Current().MetadataVersion().Require(metadata.MetadataV3, "a stop without schedules"); err != nil {
+			return err
+		}
+	}
 	topics, all := mirror.TopicsIn(b.Current()), len(c.Topics) == 0
 	topics = slices.DeleteFunc(topics, func(t *metadata.Topic) bool {
 		selected := slices.Contains(c.Topics, t.ID) || all && !slices.Contains(c.LeftOut, t.FullName())
@@ -35,7 +40,7 @@ func stopMirror(b *metadata.Builder, c metadata.StopMirror) error {
 	})
 	switch {
 	case c.PromoteByMs == 0:
-		failOver(b, mirror, topics, all)
+		failOver(b, mirror, topics, &c)
 	case len(topics) > 0:
 		return startPromotion(b, mirror, topics, &c)
 	case len(c.LeftOut) > 0:
@@ -48,10 +53,13 @@ func stopMirror(b *metadata.Builder, c metadata.StopMirror) error {
 	return nil
 }
 
-func failOver(b *metadata.Builder, mirror *metadata.Mirror, topics []*metadata.Topic, all bool) {
+func failOver(b *metadata.Builder, mirror *metadata.Mirror, topics []*metadata.Topic, cmd *metadata.StopMirror) {
 	for _, t := range topics {
-		editMirroredTopic(b, t, func(m *metadata.MirroredTopic) { m.State, m.FailedOver = metadata.MirrorStopping, true })
+		editMirroredTopic(b, t, func(m *metadata.MirroredTopic) {
+			m.State, m.FailedOver, m.NoSchedules = metadata.MirrorStopping, true, cmd.NoSchedules
+		})
 	}
+	all := len(cmd.Topics) == 0
 	editCutover(b, mirror, func(c *metadata.Cutover) {
 		// A repeated failover stops nothing, and is not counted.
 		if len(topics) > 0 || all && !c.FailedOver {
@@ -74,7 +82,7 @@ func startPromotion(
 	next, all := *mirror, len(c.Topics) == 0
 	next.Cutover.PromoteByMs = c.PromoteByMs
 	if all {
-		next.Cutover.PromoteAll, next.LeftOut = true, slices.Clone(c.LeftOut)
+		next.Cutover.PromoteAll, next.Cutover.NoSchedules, next.LeftOut = true, c.NoSchedules, slices.Clone(c.LeftOut)
 	}
 	if next.Bytes() > metadata.MaxMirrorBytes {
 		return errcode.New(errcode.InvalidRequest, "too many topics are left out")
@@ -89,14 +97,19 @@ func startPromotion(
 	for _, t := range mirror.TopicsIn(b.Current()) {
 		switch {
 		case t.Copying() && slices.Contains(topics, t):
-			editMirroredTopic(b, t, func(m *metadata.MirroredTopic) { m.State = metadata.MirrorPromoting })
+			editMirroredTopic(b, t, func(m *metadata.MirroredTopic) {
+				m.State, m.NoSchedules = metadata.MirrorPromoting, c.NoSchedules
+			})
 		case t.Copying() && all: // the request may replace one that did not leave the topic out
-			editMirroredTopic(b, t, func(m *metadata.MirroredTopic) { m.State = metadata.Mirroring })
+			editMirroredTopic(b, t, resumeMirroring)
 		}
 	}
 	b.PutMirror(&next)
 	return nil
 }
+
+// resumeMirroring takes a topic out of a promotion.
+func resumeMirroring(m *metadata.MirroredTopic) { m.State, m.NoSchedules = metadata.Mirroring, false }
 
 // observedMirror returns a mirror unless its Cutover has changed since a command was decided.
 func observedMirror(m *metadata.Image, name string, observed metadata.Cutover) (*metadata.Mirror, error) {
@@ -132,11 +145,14 @@ func endPromotion(b *metadata.Builder, c metadata.EndPromotion) error {
 	}
 	for _, t := range topics {
 		switch {
+		case t.InMirrorState(metadata.MirrorPromoting) && state == metadata.Mirroring:
+			editMirroredTopic(b, t, resumeMirroring)
 		case t.InMirrorState(metadata.MirrorPromoting):
 			editMirroredTopic(b, t, func(m *metadata.MirroredTopic) { m.State = state })
 		case t.InMirrorState(metadata.MirrorFailed) && slices.Contains(c.Deleted, t.ID):
 			editMirroredTopic(b, t, func(m *metadata.MirroredTopic) {
 				m.State, m.FailedOver, m.SourceDeleted = metadata.MirrorStopping, true, true
+				m.NoSchedules = mirror.Cutover.NoSchedules
 			})
 		}
 	}

@@ -307,3 +307,69 @@ func TestStopRecordsTheOldestAbortedTransactionsOnce(t *testing.T) {
 		t.Errorf("got %+v, want the oldest transactions and no stop", got)
 	}
 }
+
+func withoutSchedules(c metadata.StopMirror) metadata.StopMirror {
+	c.NoSchedules = true
+	return c
+}
+
+func TestNoSchedulesBelongsToTheRequestThatStopsATopic(t *testing.T) {
+	all, copyC := withoutSchedules(promoteCopies()), topicID(3)
+	running := cutover{PromoteByMs: promotionDeadline, PromoteAll: true, NoSchedules: true}
+	addC := metadata.SyncMirror{Name: "m", Topics: []metadata.SourceTopic{{
+		ID: copyC, New: &metadata.NewSourceTopic{Name: "c", Starts: []ids.Offset{0}, ReplicationFactor: 1},
+	}}}
+	for name, tc := range map[string]struct {
+		steps commands
+		want  string // the topics with the flag, and "+" if later ones get it
+	}{
+		"failover":            {commands{withoutSchedules(failOverCopies(copyA)), failOverCopies()}, "a"},
+		"after the stop":      {commands{failOverCopies(copyA), withoutSchedules(failOverCopies())}, "b"},
+		"promotion":           {commands{all, completePromotion(running, copyA, copyB)}, "ab"},
+		"topic joins":         {commands{all, addC}, "abc+"},
+		"topic does not join": {commands{withoutSchedules(promoteCopies(copyA, copyB)), addC}, "ab"},
+		"two requests":        {commands{withoutSchedules(promoteCopies(copyA)), promoteCopies(copyB)}, "a"},
+		"timeout":             {commands{all, completePromotion(running), addC}, ""},
+		"canceled":            {commands{all, metadata.CancelPromotion{Name: "m"}}, ""},
+		"topic fails":         {commands{all, failCopy(copyA, false)}, ""},
+		"replaced":            {commands{all, promoteCopies(), addC}, ""},
+		"left out later":      {commands{all, withoutSchedules(promoteAllBut("a"))}, "b+"},
+		"failover instead":    {commands{all, failOverCopies()}, ""},
+		"deleted on the source": {
+			commands{all, failCopy(copyA, true), withDeleted(completePromotion(running, copyB), copyA)}, "ab",
+		},
+		"mirror deleted": {commands{
+			withoutSchedules(failOverCopies(copyA)), stopShard(0, 0), stopShard(1, 0),
+			metadata.DeleteMirror{Name: "m", DeleteTopics: true},
+		}, "a"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			image, got := newMirrorFleet(t, tc.steps...).image, ""
+			for _, topic := range image.SortedTopics() {
+				if topic.Mirror != nil && topic.Mirror.NoSchedules {
+					got += topic.Name
+				}
+			}
+			if m := image.Mirror("m"); m != nil && m.Cutover.NoSchedules {
+				got += "+"
+			}
+			if got != tc.want {
+				t.Errorf("got %q, want %q", got, tc.want)
+			}
+		})
+	}
+}
+
+func TestNoSchedulesRequiresItsMetadataVersion(t *testing.T) {
+	image := newMirrorFleet(t).image
+	b := metadata.NewBuilder(image)
+	b.SetMetadataVersion(metadata.MetadataV2)
+	image = b.Build(image.Version())
+	_, res := Execute(image, withoutSchedules(failOverCopies()))
+	if res.Err == nil || !strings.Contains(res.Err.Error(), "finalize metadata_v3") {
+		t.Errorf("got %v, want an error that names the command", res.Err)
+	}
+	if _, res := Execute(image, failOverCopies()); res.Err != nil {
+		t.Error(res.Err)
+	}
+}

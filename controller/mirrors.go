@@ -237,7 +237,7 @@ func (s *state) createMirroredTopic(b *metadata.Builder, mirror *metadata.Mirror
 		Name: mirror.Name, SourceID: n.SourceID, FirstEpoch: n.Epoch + metadata.MirrorEpochMargin, SyncedMs: c.SyncedMs,
 	}
 	if mirror.Cutover.PromoteAll && !slices.Contains(mirror.LeftOut, n.Name) {
-		next.Mirror.State = metadata.MirrorPromoting
+		next.Mirror.State, next.Mirror.NoSchedules = metadata.MirrorPromoting, mirror.Cutover.NoSchedules
 	}
 	if mirror.Registry.URL != "" && !mirror.Cutover.Importing { // all earlier topics had stopped
 		editCutover(b, mirror, func(c *metadata.Cutover) { c.Importing = true })
@@ -347,7 +347,7 @@ func failMirroredTopic(b *metadata.Builder, t *metadata.Topic, reason string, so
 	editMirroredTopic(b, t, func(m *metadata.MirroredTopic) {
 		text := reason[:min(len(reason), metadata.MaxMirrorFailureBytes)]
 		m.State, m.Failure = metadata.MirrorFailed, strings.ToValidUTF8(text, "")
-		m.SourceDeleted, m.Stalled = sourceDeleted, false
+		m.SourceDeleted, m.Stalled, m.NoSchedules = sourceDeleted, false, false
 	})
 	// The topics of a promotion stop together, because one may hold the output of another. A promotion of all topics goes
 	// on if the source has deleted one. Its tracker checks that the name stays unused.
@@ -378,7 +378,7 @@ func encodeMirror(m *metadata.Mirror) *metadatapb.Mirror {
 		Reserved: m.Reserved, Addrs: s.Addrs, Tls: s.TLS, Ca: s.CA, Certificate: s.Certificate, Key: s.Key,
 		Mechanism: s.Mechanism, User: s.User, Password: s.Password,
 		TokenUrl: s.TokenURL, Scope: s.Scope, Extensions: s.Extensions,
-		Tiered: m.Tiered, LocalRetentionBytes: m.LocalRetentionBytes,
+		Tiered: m.Tiered, LocalRetentionBytes: m.LocalRetentionBytes, NoSchedules: m.Cutover.NoSchedules,
 	}
 }
 
@@ -391,7 +391,7 @@ func decodeMirror(m *metadatapb.Mirror) *metadata.Mirror {
 		Reserved: m.Reserved, Tiered: m.Tiered, LocalRetentionBytes: m.LocalRetentionBytes,
 		Cutover: metadata.Cutover{
 			PromoteByMs: m.PromoteByMs, PromoteAll: m.PromoteAll, Stops: m.Stops,
-			Closed: m.Closed, FailedOver: m.FailedOver, Importing: m.Importing,
+			Closed: m.Closed, FailedOver: m.FailedOver, Importing: m.Importing, NoSchedules: m.NoSchedules,
 		},
 		Source: metadata.MirrorSource{
 			Addrs: m.Addrs, TLS: m.Tls, CA: m.Ca, Certificate: m.Certificate, Key: m.Key,
@@ -408,7 +408,7 @@ func encodeMirroredTopic(m *metadata.MirroredTopic) *metadatapb.MirroredTopic {
 	return &metadatapb.MirroredTopic{
 		Name: m.Name, SourceId: m.SourceID[:], State: uint32(m.State), Failure: m.Failure,
 		FirstEpoch: int32(m.FirstEpoch), SyncedMs: m.SyncedMs, Copied: m.Copied, FailedOver: m.FailedOver,
-		SourceDeleted: m.SourceDeleted, Stalled: m.Stalled, DetachedMs: m.DetachedMs,
+		SourceDeleted: m.SourceDeleted, Stalled: m.Stalled, DetachedMs: m.DetachedMs, NoSchedules: m.NoSchedules,
 		Shards: convert(m.Shards, func(s metadata.MirroredShard) *metadatapb.MirroredShard {
 			return &metadatapb.MirroredShard{
 				Accounted: int64(s.Accounted), Missed: s.Missed, Stopped: s.Stopped, Stop: int64(s.Stop),
@@ -433,7 +433,7 @@ func (a *deltaApplier) mirroredTopic(t *metadatapb.Topic) *metadata.MirroredTopi
 	return &metadata.MirroredTopic{
 		Name: m.Name, SourceID: a.id(m.SourceId), State: state, Failure: m.Failure, FailedOver: m.FailedOver,
 		FirstEpoch: ids.LeaderEpoch(m.FirstEpoch), SyncedMs: m.SyncedMs, Copied: m.Copied,
-		SourceDeleted: m.SourceDeleted, Stalled: m.Stalled, DetachedMs: m.DetachedMs,
+		SourceDeleted: m.SourceDeleted, Stalled: m.Stalled, DetachedMs: m.DetachedMs, NoSchedules: m.NoSchedules,
 		Shards: convert(m.Shards, func(s *metadatapb.MirroredShard) metadata.MirroredShard {
 			return metadata.MirroredShard{
 				Accounted: ids.Offset(s.Accounted), Missed: s.Missed, Stopped: s.Stopped, Stop: ids.Offset(s.Stop),

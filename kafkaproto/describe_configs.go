@@ -63,6 +63,7 @@ type configDescriber struct {
 	c              *call
 	image          *metadata.Image
 	synonyms, docs bool
+	schedules      schedulePager
 }
 
 func (d *configDescriber) describeResource(
@@ -147,7 +148,11 @@ func (d *configDescriber) describeTopic(
 		out.Configs = append(out.Configs, positions...)
 	}
 	state, err := describeQueueState(d.c, t, requested.ConfigNames)
-	out.Configs = append(out.Configs, state...)
+	if err != nil {
+		return err
+	}
+	pages, err := d.schedules.describe(d.c, t, requested.ConfigNames)
+	out.Configs = append(append(out.Configs, state...), pages...)
 	return err
 }
 

@@ -54,6 +54,7 @@ func checkStop(
 			c.MirrorCheck.Topics = append(c.MirrorCheck.Topics, t.FullName())
 		}
 	}
+	c.checkStoppedSchedules(topics)
 	repeated := len(c.MirrorCheck.Topics) == 0 && len(topics) > 0 && len(c.unknownNames(topics)) == 0
 	if repeated && (c.Failover || m.Cutover.Closed || len(c.Stop.Topics) > 0) {
 		return c.MirrorCheck // nothing will change
@@ -66,6 +67,7 @@ func checkStop(
 	c.checkDelays()
 	c.checkGroups()
 	c.checkSchemas()
+	c.checkSchedules()
 	for _, kind := range mirrortypes.FindingKinds() {
 		if n := c.omitted[kind] - maxFindingsOfKind; n > 0 {
 			c.Findings = append(c.Findings, mirrortypes.MirrorFinding{

@@ -33,7 +33,9 @@ type promotion struct {
 // observe records the source's ends from snap, whose group offsets have just been stored. It returns nil if all records
 // of topics are copied, no transaction is open, and the source has been idle for quietTime. Otherwise the error
 // describes what the promotion waits for.
-func (p *promotion) observe(snap *sourceSnapshot, topics []*metadata.Topic, shards map[ids.ShardID]shardStatus) error {
+func (p *promotion) observe(
+	snap *sourceSnapshot, topics []*metadata.Topic, shards map[ids.ShardID]shardStatus, status *trackerStatus,
+) error {
 	ends := map[topicPartition]ids.Offset{}
 	var obstacle error
 	for _, t := range topics {
@@ -54,6 +56,9 @@ func (p *promotion) observe(snap *sourceSnapshot, topics []*metadata.Topic, shar
 				}
 			case movedSincePrevious || movedSinceSnap:
 				obstacle = fmt.Errorf("%v is still being written on the source: stop or move its producers", tp)
+				if i == 0 && status.schedulesOf(tp.topic).Exist {
+					obstacle = fmt.Errorf("%w; %s", obstacle, tickingRemedy)
+				}
 			case stable != end:
 				// The stop would abort a transaction that the source may yet commit.
 				obstacle = fmt.Errorf("%v has an open transaction on the source", tp)
@@ -89,7 +94,7 @@ func (t *tracker) promote(
 ) error {
 	all, status := m.TopicsIn(t.opts.Controller.Image()), t.current()
 	promoting := slices.DeleteFunc(slices.Clone(all), func(t *metadata.Topic) bool { return !isPromoting(t) })
-	if err := r.promotion.observe(snap, promoting, shards); err != nil {
+	if err := r.promotion.observe(snap, promoting, shards, &status); err != nil {
 		return err
 	}
 	// Repeat the check that preceded the promotion. Since then, a topic may have appeared that cannot be copied.
@@ -103,6 +108,9 @@ func (t *tracker) promote(
 		if err := t.copyLastSchemas(ctx, m, control, r, snap); err != nil {
 			return err
 		}
+	}
+	if err := t.copyLastSchedules(ctx, m, control, r, snap, promoting); err != nil {
+		return err
 	}
 	if err := t.opts.propose(ctx, completion(m, all, status.Deleted)); err != nil {
 		return fmt.Errorf("the promotion cannot be stored: %w", err)
@@ -142,6 +150,32 @@ func (t *tracker) copyLastSchemas(
 	// A producer may have written during a slow copy, so the ends must be read again.
 	if t.opts.Now().Sub(snap.read) > quietTime {
 		r.schemasCopied = t.opts.Now()
+		return errors.New("checking the source once more")
+	}
+	return nil
+}
+
+// copyLastSchedules copies the schedules of the promoting topics once more, because a change of a schedule does not end
+// the source's idle time. It returns what the promotion waits for, or nil.
+func (t *tracker) copyLastSchedules(
+	ctx context.Context, m *metadata.Mirror, control *client, r *round, snap *sourceSnapshot, promoting []*metadata.Topic,
+) error {
+	// Without the version no schedule can be stored, which the findings have reported.
+	if t.opts.Controller.Image().MetadataVersion() < metadata.MetadataV3 {
+		return nil
+	}
+	// Repeating a slow copy would keep the promotion from ending.
+	if r.schedulesCopied.After(r.promotion.since) {
+		return nil
+	}
+	started := t.opts.Now()
+	kept := slices.DeleteFunc(slices.Clone(promoting), func(t *metadata.Topic) bool { return t.Mirror.NoSchedules })
+	if err := t.copySchedules(ctx, m, control, kept); err != nil {
+		return fmt.Errorf("%w; to do without them, promote with --no-schedules", err)
+	}
+	// A producer may have written during a slow copy, so the ends must be read again.
+	if now := t.opts.Now(); now.Sub(started) > quietSlack && now.Sub(snap.read) > quietTime {
+		r.schedulesCopied = now
 		return errors.New("checking the source once more")
 	}
 	return nil

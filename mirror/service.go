@@ -19,6 +19,7 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/groups/schedule"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/pace"
@@ -36,9 +37,10 @@ type Options struct {
 	RPC        *rpc.Endpoint
 	Nodes      func() []rpc.Target // returns this node, the live brokers and the controllers' leader
 
-	Gate   *Gate
-	Groups *groups.Coordinator // nil without a Kafka listener
-	Queues queue.Remote
+	Gate      *Gate
+	Groups    *groups.Coordinator // nil without a Kafka listener
+	Queues    queue.Remote
+	Schedules schedule.Remote
 	// LocalQueues is nil without the broker role.
 	LocalQueues *queue.Service
 	// Registry returns the API of the schema registry, with all permissions in the mirror's tenant.
@@ -128,6 +130,7 @@ func (s *Service) apply(ctx context.Context, image *metadata.Image) {
 		case r == nil:
 			r = &running{tracker: &tracker{
 				opts: &s.opts, dialer: s.dialer, logger: s.opts.Logger.With(zap.String("mirror", m.Name)),
+				schedules: scheduleCopies{turn: make(chan struct{}, 1)},
 			}}
 			if s.opts.Broker != nil {
 				r.copier = newCopier(&s.opts, m, s.metrics)

@@ -163,6 +163,7 @@ func (s *Service) Describe(
 			if slices.Contains(tracked.WrittenLater, topic.Topic) {
 				topic.Error = "it was written on the source after the promotion, and those records are not here"
 			}
+			topic.Error = cmp.Or(topic.Error, tracked.scheduleProblem(m, t))
 			out.Topics = append(out.Topics, topic)
 		}
 		list = append(list, out)
@@ -334,6 +335,8 @@ func (r *running) problems(image *metadata.Image, m *metadata.Mirror) (problems 
 				problems = append(problems, "topic "+t.FullName()+" was deleted on the source")
 			} else if t.Mirror.State == metadata.MirrorFailed {
 				problems = append(problems, "topic "+t.FullName()+" has failed")
+			} else if status.scheduleProblem(m, t) != "" {
+				problems = append(problems, "the schedules of topic "+t.FullName()+" are not up to date")
 			}
 		}
 	}

@@ -34,8 +34,9 @@ const (
 	maxRisks = 1000
 )
 
-// tracker makes the topics, group offsets and schemas of one mirror follow its source, and completes its promotions. It
-// runs on the controllers' leader. Two trackers only cause redundant commands, and offsets that are briefly older.
+// tracker makes the topics, group offsets, schedules and schemas of one mirror follow its source, and completes its
+// promotions. It runs on the controllers' leader. Two trackers only cause redundant commands, and offsets that are
+// briefly older.
 type tracker struct {
 	opts   *Options
 	dialer network.Dialer
@@ -44,6 +45,7 @@ type tracker struct {
 	schemasMu sync.Mutex      // serializes the changes of the registry
 	registry  *sourceRegistry // guarded by schemasMu; nil if there is none
 	progress  progressTable
+	schedules scheduleCopies
 
 	mu      sync.Mutex
 	leading bool
@@ -83,6 +85,10 @@ type trackerStatus struct {
 	SchemasUnlisted string // see importer.Import.Unlisted
 	SchemasProgress string // of the running copy
 
+	// SchedulesChecked is set once Schedules is valid. That lists the topics that have schedules, or a problem.
+	SchedulesChecked bool
+	Schedules        []scheduleStatus
+
 	// These are from the latest reading, even if it has not applied.
 	Delays           []note   // see sourceSnapshot.delays
 	Risks            []note   // groups and queues that may start at the wrong place after a stop
@@ -97,14 +103,15 @@ type writtenTopic struct {
 
 // round is the state that one round of a tracker passes to the next.
 type round struct {
-	configsRead   time.Time
-	pending       *sourceSnapshot      // the oldest that has not applied; a newer one might never be reached
-	postponed     map[string]time.Time // since when each of discovery.postponed has been that
-	promotion     promotion
-	schemasCopied time.Time // by the promotion
-	foreignSource bool      // the source is known not to be Felix
-	newGroups     string    // the result of checkNewGroups
-	offline       error     // the result of checkCoordinators
+	configsRead     time.Time
+	pending         *sourceSnapshot      // the oldest that has not applied; a newer one might never be reached
+	postponed       map[string]time.Time // since when each of discovery.postponed has been that
+	promotion       promotion
+	schemasCopied   time.Time // by the promotion
+	schedulesCopied time.Time // likewise
+	foreignSource   bool      // the source is known not to be Felix
+	newGroups       string    // the result of checkNewGroups
+	offline         error     // the result of checkCoordinators
 }
 
 func (t *tracker) current() trackerStatus {
@@ -148,6 +155,10 @@ func (t *tracker) run(ctx context.Context, m *metadata.Mirror, control *client) 
 			t.registry = nil // another node copies the schemas
 			t.schemasMu.Unlock()
 		}
+		// Only a change of the mirror's settings ends the tracking without another node taking over.
+		if !leading || ctx.Err() == nil {
+			t.schedules.forget()
+		}
 	}
 }
 
@@ -158,6 +169,7 @@ func (t *tracker) lead(ctx context.Context, m *metadata.Mirror, control *client)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	tasks.Go(func() { t.runSchemas(ctx, m, control) })
+	tasks.Go(func() { t.runSchedules(ctx, m, control) })
 	tasks.Go(func() {
 		for r := new(round); ctx.Err() == nil; {
 			next := time.Now().Add(trackInterval)

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/groups/schedule"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/rpc"
@@ -26,6 +27,7 @@ func (n *Node) startMirrors(ctx context.Context) {
 		},
 		Gate: n.services.mirrorGate, Groups: n.services.groups, Queues: n.queueLister().Remote,
 		LocalQueues: n.services.queues, Registry: n.mirrorRegistry,
+		Schedules: schedule.Remote{Client: n.queueLister().Client},
 		FreeBytes: func(ctx context.Context) (int64, bool) { return n.clusterHealth().FreeBytes(ctx) },
 
 		DefaultReplicationFactor: n.seeder.DefaultReplicationFactor,

@@ -1,6 +1,8 @@
 package server
 
 import (
+	"bytes"
+	"encoding/base64"
 	"maps"
 	"slices"
 	"testing"
@@ -9,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/groups/schedule"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -56,4 +59,35 @@ func TestQueueStateRequiresReadOnTheTopicAndDescribeOnTheGroup(t *testing.T) {
 	}
 	req.(*kmsg.DescribeConfigsRequest).Resources[0].ConfigNames = slices.Repeat([]string{name}, 5)
 	mirror.want(req, kerr.InvalidRequest.Code)
+}
+
+func TestSchedulePagesRequireReadOnTheTopicAndHaveLimitsForTheRequest(t *testing.T) {
+	s := startSecuredNode(t)
+	d := &schedule.Definition{Name: "nightly", Timing: schedule.Timing{Cron: "0 2 * * *"}, Value: []byte("close-day")}
+	_, err := s.services.queues.Schedules().Put(t.Context(), s.controller.Image().TopicByID(s.orders), d,
+		schedule.Author{Principal: "alice", User: "alice"})
+	s.check(err)
+	const configs = "kafka.describe_configs:kafka-topic:default/orders"
+	s.addUser("default", "no-read", configs, "kafka.describe:kafka-topic:default/orders")
+	s.addUser("default", "mirror", configs, "kafka.read:kafka-topic:default/orders")
+	// Each query has a resource of its own.
+	request := func(n int, query string) kmsg.Request {
+		req := s.request(kmsg.DescribeConfigs, 4, "ConfigNames", metadata.ConfigSchedules+"."+query)
+		list := &req.(*kmsg.DescribeConfigsRequest).Resources
+		*list = slices.Repeat(*list, n)
+		return req
+	}
+	half, empty := schedule.PageQuery{MaxBytes: schedule.MaxPageBytes / 2}.Text(), schedule.PageQuery{}.Text()
+	s.login("no-read").want(request(1, half), kerr.TopicAuthorizationFailed.Code)
+	mirror := s.login("mirror")
+	got := mirror.want(request(1, half), 0).(*kmsg.DescribeConfigsResponse).Resources[0].Configs
+	page, err := base64.StdEncoding.DecodeString(*got[0].Value)
+	if err != nil || !bytes.Contains(page, d.Value) || bytes.Contains(page, []byte("alice")) {
+		t.Errorf("got %q, %v; want the schedule without its author", page, err)
+	}
+	mirror.want(request(1, "2.0.0.0"), kerr.InvalidRequest.Code)
+	for query, limit := range map[string]int{half: 2, empty: schedule.MaxPageQueries} {
+		mirror.want(request(limit, query), 0)
+		mirror.want(request(limit+1, query), kerr.InvalidRequest.Code)
+	}
 }

@@ -21,6 +21,8 @@ type copyState struct {
 	// pass counts the copies from the start. While one is incomplete, a schedule that it has not listed may be gone.
 	pass       uint64
 	incomplete bool
+	// awaited names the schedules whose latest tick has not been copied yet. Their progress has the source's epoch.
+	awaited map[string]bool
 }
 
 // PageUpdate changes the schedules of a mirrored topic.
@@ -55,13 +57,15 @@ func (s *Service) ApplyPage(ctx context.Context, u PageUpdate) (checkpoint Check
 		}
 	}
 	err = s.commit(ctx, t, func(table *Table) (err error) {
+		// This precedes the check of the state, because the offsets that follow a stop have other records than the source's.
+		copiedEnd := table.stream.Term().Bounds().HighWatermark
 		switch topic := table.currentTopic(); {
-		case table.writable || !topic.ReadOnly():
+		case table.writable || !topic.Copying():
 			return errNotCopied // a late page would undo the ticks and changes here
 		case page.Topic != topic.Mirror.SourceID:
 			return errOtherTopic // that topic's lack of schedules must not delete these
 		case page.Since == Checkpoint{} || page.Since == table.copy.checkpoint:
-			err = table.applyPage(page)
+			err = table.applyPage(page, copiedEnd)
 		}
 		checkpoint = table.copy.checkpoint
 		return err
@@ -70,16 +74,16 @@ func (s *Service) ApplyPage(ctx context.Context, u PageUpdate) (checkpoint Check
 }
 
 // applyPage can be interrupted anywhere, because each schedule changes within one batch, to a state that it had on the
-// source.
-func (t *Table) applyPage(p *Page) error {
+// source. The stream has the source's records below copiedEnd.
+func (t *Table) applyPage(p *Page, copiedEnd ids.Offset) error {
 	if err := t.tx.CheckCapacity(); err != nil {
 		return err
 	}
 	if p.Since == (Checkpoint{}) {
-		t.copy = copyState{pass: t.copy.pass + 1, incomplete: true}
+		t.copy = copyState{pass: t.copy.pass + 1, incomplete: true, awaited: map[string]bool{}}
 	}
 	for i := range p.entries {
-		if err := t.applyEntry(&p.entries[i]); err != nil {
+		if err := t.applyEntry(&p.entries[i], copiedEnd); err != nil {
 			return err
 		}
 	}
@@ -92,8 +96,40 @@ func (t *Table) applyPage(p *Page) error {
 		t.deleteUnlisted()
 	}
 	// After a failover, the search finds the ticks that were copied later than this page.
-	t.putMark(p.mark)
+	mark := p.mark
+	for name := range t.copy.awaited {
+		s, ok := t.schedules.Get(name)
+		if !ok {
+			delete(t.copy.awaited, name)
+			continue
+		}
+		t.copyProgress(s, s.progress, copiedEnd)
+		t.tx.Split()
+		if t.copy.awaited[name] {
+			mark = min(mark, s.progress.offset)
+		}
+	}
+	t.putMark(mark)
 	return nil
+}
+
+// copyProgress stores the source's progress of s. A mirror writes records in the leader epochs of this cluster, and
+// activate takes a tick in another epoch for lost. The epoch is therefore replaced once the tick is here. Until then
+// the tick does count as lost, unless the search finds it.
+func (t *Table) copyProgress(s *schedule, p progress, copiedEnd ids.Offset) {
+	switch {
+	case p.offset == ids.NoOffset:
+		delete(t.copy.awaited, s.name)
+	case p.offset < copiedEnd:
+		delete(t.copy.awaited, s.name)
+		p.epoch = t.stream.EpochAt(p.offset)
+	default:
+		p.epoch = max(p.epoch, 0) // an unknown epoch would match any record that takes the offset
+		t.copy.awaited[s.name] = true
+	}
+	if !s.hasProgress || s.progress != p {
+		t.putProgress(s, p)
+	}
 }
 
 func (t *Table) deleteUnlisted() {
@@ -104,7 +140,7 @@ func (t *Table) deleteUnlisted() {
 	}
 }
 
-func (t *Table) applyEntry(e *pageEntry) error {
+func (t *Table) applyEntry(e *pageEntry, copiedEnd ids.Offset) error {
 	defer t.tx.Split()
 	s, _ := t.schedules.Get(e.name)
 	switch {
@@ -125,8 +161,6 @@ func (t *Table) applyEntry(e *pageEntry) error {
 		return nil
 	}
 	s.listedIn = t.copy.pass
-	if !s.hasProgress || s.progress != e.progress {
-		t.putProgress(s, e.progress)
-	}
+	t.copyProgress(s, e.progress, copiedEnd)
 	return nil
 }

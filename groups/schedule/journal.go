@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/sorted"
 )
@@ -137,10 +138,20 @@ func (s *Service) ReadPage(ctx context.Context, q PageQuery) (page []byte, _ err
 		return emptyPage(t.ID), nil
 	}
 	// The table runs ahead of its log, and a deletion that is lost here must not reach the copy.
-	err = s.commit(ctx, t, func(table *Table) error {
-		page = table.readPage(q)
+	var committed <-chan error
+	err = s.host.LoadAndDo(ctx, t.Shard(0), func(table *Table) error {
+		table.Maintain()
+		page, committed = table.readPage(q), table.commitResult()
 		return nil
 	})
+	if err != nil {
+		return nil, err
+	}
+	select {
+	case err = <-committed:
+	case <-ctx.Done(): // the request's other topics are waiting
+		err = errcode.New(errcode.NotReady, "the schedules are waiting for the partition's replicas")
+	}
 	if err != nil {
 		return nil, err
 	}

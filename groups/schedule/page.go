@@ -11,8 +11,10 @@ import (
 
 const (
 	pageFormat = 1
-	// MaxPageBytes limits PageQuery.MaxBytes.
+	// MaxPageBytes limits PageQuery.MaxBytes, and its sum in one request.
 	MaxPageBytes = 1 << 20
+	// MaxPageQueries limits the queries in one request.
+	MaxPageQueries = 200
 	// PageOverheadBytes is the most by which a page exceeds PageQuery.MaxBytes.
 	PageOverheadBytes = MaxRecordBytes + 4<<10
 )

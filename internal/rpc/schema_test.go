@@ -23,11 +23,13 @@ var addedCalls = testutil.Schema{
 // ignorableFields holds the fields of responses that were added after the last release without a metadata version.
 // Each maps to testutil.Ignorable.
 var ignorableFields = testutil.Schema{
-	"felix.rpc.QueueInfo: bool empty_shard = 301":                      testutil.Ignorable,
-	"felix.rpc.MirrorDiscovery: repeated string schemas_missing = 310": testutil.Ignorable,
-	"felix.rpc.MirrorDiscovery: string schemas_unlisted = 311":         testutil.Ignorable,
-	"felix.rpc.MirrorDiscovery: string schemas_progress = 312":         testutil.Ignorable,
-	"felix.rpc.HTTPResult: string history = 300":                       testutil.Ignorable,
+	"felix.rpc.QueueInfo: bool empty_shard = 301":                                   testutil.Ignorable,
+	"felix.rpc.MirrorDiscovery: repeated string schemas_missing = 310":              testutil.Ignorable,
+	"felix.rpc.MirrorDiscovery: string schemas_unlisted = 311":                      testutil.Ignorable,
+	"felix.rpc.MirrorDiscovery: string schemas_progress = 312":                      testutil.Ignorable,
+	"felix.rpc.MirrorDiscovery: bool schedules_checked = 320":                       testutil.Ignorable,
+	"felix.rpc.MirrorDiscovery: repeated felix.rpc.MirrorSchedules schedules = 321": testutil.Ignorable,
+	"felix.rpc.HTTPResult: string history = 300":                                    testutil.Ignorable,
 }
 
 // optionalCalls holds the calls that were added without a metadata version. If a node lacks one, only the operator's

@@ -154,7 +154,7 @@ type MirrorCheck struct {
 
 // MirrorFinding is one result of a MirrorCheck.
 type MirrorFinding struct {
-	Kind  string `json:"kind" jsonschema:"enum=source,enum=not_copied,enum=failed,enum=deleted,enum=lag,enum=written,enum=transaction,enum=offsets,enum=group,enum=schemas"`
+	Kind  string `json:"kind" jsonschema:"enum=source,enum=not_copied,enum=failed,enum=deleted,enum=lag,enum=written,enum=transaction,enum=offsets,enum=group,enum=schemas,enum=schedules"`
 	Topic string `json:"topic,omitzero"`
 	// Blocks is set if a promotion is refused because of it. Nothing blocks a failover.
 	Blocks bool   `json:"blocks"`
@@ -173,13 +173,14 @@ const (
 	FindingOffsets     = "offsets"     // the offsets of groups are missing or old
 	FindingGroup       = "group"       // a group runs on both clusters, or may start at the wrong place
 	FindingSchemas     = "schemas"     // schemas are missing
+	FindingSchedules   = "schedules"   // schedules may tick on both clusters, or their copy is incomplete or old
 )
 
 // FindingKinds returns the values of MirrorFinding.Kind.
 func FindingKinds() []string {
 	return []string{
 		FindingSource, FindingNotCopied, FindingFailed, FindingDeleted, FindingLag, FindingWritten, FindingTransaction,
-		FindingOffsets, FindingGroup, FindingSchemas,
+		FindingOffsets, FindingGroup, FindingSchemas, FindingSchedules,
 	}
 }
 
@@ -189,4 +190,6 @@ type Stop struct {
 	Topics   []string // empty means all
 	// LeftOut names the topics that a promotion of all topics leaves as they are.
 	LeftOut []string
+	// NoSchedules deletes the schedules that were copied.
+	NoSchedules bool
 }

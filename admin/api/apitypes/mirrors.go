@@ -89,6 +89,8 @@ type MirrorFailoverRequest struct {
 	// Topics holds exact names. If it is absent, all topics stop, and the mirror copies no new ones. An empty list is
 	// an error.
 	Topics []string `json:"topics,omitzero"`
+	// NoSchedules deletes the schedules that were copied to these topics, before any of them ticks here.
+	NoSchedules bool `json:"no_schedules,omitzero"`
 }
 
 // MirrorPromoteRequest selects the topics of a promotion.

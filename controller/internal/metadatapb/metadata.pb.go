@@ -2505,6 +2505,7 @@ type Mirror struct {
 	Extensions          []string               `protobuf:"bytes,223,rep,name=extensions" json:"extensions,omitempty"` // NAME=VALUE
 	Tiered              bool                   `protobuf:"varint,224,opt,name=tiered" json:"tiered,omitempty"`
 	LocalRetentionBytes int64                  `protobuf:"varint,225,opt,name=local_retention_bytes,json=localRetentionBytes" json:"local_retention_bytes,omitempty"`
+	NoSchedules         bool                   `protobuf:"varint,300,opt,name=no_schedules,json=noSchedules" json:"no_schedules,omitempty"` // for the topics that join the running promotion of all topics
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -2770,6 +2771,13 @@ func (x *Mirror) GetLocalRetentionBytes() int64 {
 	return 0
 }
 
+func (x *Mirror) GetNoSchedules() bool {
+	if x != nil {
+		return x.NoSchedules
+	}
+	return false
+}
+
 type MirroredTopic struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
@@ -2784,6 +2792,7 @@ type MirroredTopic struct {
 	SourceDeleted bool                   `protobuf:"varint,20,opt,name=source_deleted,json=sourceDeleted" json:"source_deleted,omitempty"`
 	Stalled       bool                   `protobuf:"varint,21,opt,name=stalled" json:"stalled,omitempty"`
 	DetachedMs    int64                  `protobuf:"varint,22,opt,name=detached_ms,json=detachedMs" json:"detached_ms,omitempty"`
+	NoSchedules   bool                   `protobuf:"varint,300,opt,name=no_schedules,json=noSchedules" json:"no_schedules,omitempty"` // the stop deletes the copied schedules
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2900,6 +2909,13 @@ func (x *MirroredTopic) GetDetachedMs() int64 {
 		return x.DetachedMs
 	}
 	return 0
+}
+
+func (x *MirroredTopic) GetNoSchedules() bool {
+	if x != nil {
+		return x.NoSchedules
+	}
+	return false
 }
 
 type MirroredShard struct {
@@ -3831,7 +3847,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\x1a9\n" +
 	"\vValuesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd0\a\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf4\a\n" +
 	"\x06Mirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1d\n" +
@@ -3871,7 +3887,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"extensions\x18\xdf\x01 \x03(\tR\n" +
 	"extensions\x12\x17\n" +
 	"\x06tiered\x18\xe0\x01 \x01(\bR\x06tiered\x123\n" +
-	"\x15local_retention_bytes\x18\xe1\x01 \x01(\x03R\x13localRetentionBytes\"\x80\x03\n" +
+	"\x15local_retention_bytes\x18\xe1\x01 \x01(\x03R\x13localRetentionBytes\x12\"\n" +
+	"\fno_schedules\x18\xac\x02 \x01(\bR\vnoSchedules\"\xa4\x03\n" +
 	"\rMirroredTopic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
 	"\tsource_id\x18\x02 \x01(\fR\bsourceId\x12\x14\n" +
@@ -3887,7 +3904,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x0esource_deleted\x18\x14 \x01(\bR\rsourceDeleted\x12\x18\n" +
 	"\astalled\x18\x15 \x01(\bR\astalled\x12\x1f\n" +
 	"\vdetached_ms\x18\x16 \x01(\x03R\n" +
-	"detachedMs\"\xb1\x01\n" +
+	"detachedMs\x12\"\n" +
+	"\fno_schedules\x18\xac\x02 \x01(\bR\vnoSchedules\"\xb1\x01\n" +
 	"\rMirroredShard\x12\x1c\n" +
 	"\taccounted\x18\x01 \x01(\x03R\taccounted\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x03R\x06missed\x12\x18\n" +

@@ -50,11 +50,15 @@ func stopTopicsFlag(cmd *cobra.Command) func() ([]string, error) {
 	}
 }
 
+func noSchedulesFlag(cmd *cobra.Command) *bool {
+	return cmd.Flags().Bool("no-schedules", false, "delete the topics' copied schedules, so that they never tick here")
+}
+
 func (a mirrorCommands) promoteCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "promote NAME", Short: "Make mirrored topics writable once everything is copied", Args: cli.ExactArgs(1),
 		Long: `Wait until the source's producers have stopped for 10 seconds, and until all records, transactions, group
-offsets and schemas have been copied. Then make the topics writable. This cannot be undone.
+offsets, schedules and schemas have been copied. Then make the topics writable. This cannot be undone.
 
 The command first lists its findings, such as topics that are still being written. It changes nothing if a topic that
 the mirror selects has failed or is not being copied, unless you leave that out with --skip-topics or --topics.
@@ -63,7 +67,7 @@ Producers that already use this cluster retry meanwhile. After --max-wait or Ctr
 those producers fail.`,
 		Example: "  felixctl mirror promote old\n  felixctl mirror promote old --topics orders,payments",
 	}
-	topics := stopTopicsFlag(cmd)
+	topics, noSchedules := stopTopicsFlag(cmd), noSchedulesFlag(cmd)
 	var maxWait time.Duration
 	cli.DurationVar(cmd.Flags(), &maxWait, "max-wait", apitypes.DefaultPromotionMillis*time.Millisecond,
 		"how long to wait for the source before the topics return to mirroring")
@@ -79,7 +83,7 @@ those producers fail.`,
 			return cli.UsageErrorf("--skip-topics is empty")
 		}
 		req := apitypes.MirrorPromoteRequest{TimeoutMillis: max(maxWait.Milliseconds(), 1), SkipTopics: s.skipped}
-		req.Topics = s.topics
+		req.Topics, req.NoSchedules = s.topics, *noSchedules
 		check, err := s.checkPromotion(ctx, &req, *dryRun)
 		if err != nil {
 			return err
@@ -232,14 +236,14 @@ been copied is missing. Open transactions are aborted. This cannot be undone. If
 felixctl mirror promote instead. The command first lists what may be missing, and asks. You can repeat it.`,
 		Example: "  felixctl mirror failover primary\n  felixctl mirror failover primary --topics orders --yes",
 	}
-	topics := stopTopicsFlag(cmd)
+	topics, noSchedules := stopTopicsFlag(cmd), noSchedulesFlag(cmd)
 	dryRun := cmd.Flags().Bool("dry-run", false, "only list the findings")
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) (err error) {
 		s := mirrorStop{app: a.app, client: c, name: args[0]}
 		if s.topics, err = topics(); err != nil {
 			return err
 		}
-		req := apitypes.MirrorFailoverRequest{Topics: s.topics}
+		req := apitypes.MirrorFailoverRequest{Topics: s.topics, NoSchedules: *noSchedules}
 		check, err := s.check(ctx, "failover", req)
 		if err != nil {
 			return err

@@ -67,6 +67,24 @@ func TestTopicViewsMarkAReadOnlyCopy(t *testing.T) {
 	}
 }
 
+func TestNoSchedulesReachesTheStopAndItsCheck(t *testing.T) {
+	for _, action := range []string{"promote", "failover"} {
+		var requests atomic.Int32
+		flags := fakeAPI(t, func(w http.ResponseWriter, r *http.Request) {
+			var req apitypes.MirrorFailoverRequest
+			if json.NewDecoder(r.Body).Decode(&req) == nil && req.NoSchedules {
+				requests.Add(1)
+			}
+			w.Header().Set("Content-Type", "application/json")
+			_, _ = io.WriteString(w, "{}")
+		})
+		runner(t, flags...)(cli.ExitOK, "mirror "+action+" old --topics orders --no-schedules")
+		if requests.Load() != 2 {
+			t.Errorf("%s: %d requests have no_schedules, want the dry run and the stop", action, requests.Load())
+		}
+	}
+}
+
 func TestPromoteChecksFirstAndCanBeInterrupted(t *testing.T) {
 	testutil.Slow(t)
 	s, source := newServer(t), newServer(t)

@@ -14510,6 +14510,8 @@ type MirrorDiscovery struct {
 	SchemasMissing   []string               `protobuf:"bytes,310,rep,name=schemas_missing,json=schemasMissing" json:"schemas_missing,omitempty"`
 	SchemasUnlisted  *string                `protobuf:"bytes,311,opt,name=schemas_unlisted,json=schemasUnlisted" json:"schemas_unlisted,omitempty"`
 	SchemasProgress  *string                `protobuf:"bytes,312,opt,name=schemas_progress,json=schemasProgress" json:"schemas_progress,omitempty"`
+	SchedulesChecked *bool                  `protobuf:"varint,320,opt,name=schedules_checked,json=schedulesChecked" json:"schedules_checked,omitempty"`
+	Schedules        []*MirrorSchedules     `protobuf:"bytes,321,rep,name=schedules" json:"schedules,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -14733,6 +14735,96 @@ func (x *MirrorDiscovery) GetSchemasProgress() string {
 	return ""
 }
 
+func (x *MirrorDiscovery) GetSchedulesChecked() bool {
+	if x != nil && x.SchedulesChecked != nil {
+		return *x.SchedulesChecked
+	}
+	return false
+}
+
+func (x *MirrorDiscovery) GetSchedules() []*MirrorSchedules {
+	if x != nil {
+		return x.Schedules
+	}
+	return nil
+}
+
+type MirrorSchedules struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         *string                `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
+	Exist         *bool                  `protobuf:"varint,2,opt,name=exist" json:"exist,omitempty"`
+	CompleteMs    *int64                 `protobuf:"varint,3,opt,name=complete_ms,json=completeMs" json:"complete_ms,omitempty"`
+	Problem       *string                `protobuf:"bytes,4,opt,name=problem" json:"problem,omitempty"`
+	Lasting       *bool                  `protobuf:"varint,5,opt,name=lasting" json:"lasting,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorSchedules) Reset() {
+	*x = MirrorSchedules{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorSchedules) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorSchedules) ProtoMessage() {}
+
+func (x *MirrorSchedules) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorSchedules.ProtoReflect.Descriptor instead.
+func (*MirrorSchedules) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{204}
+}
+
+func (x *MirrorSchedules) GetTopic() string {
+	if x != nil && x.Topic != nil {
+		return *x.Topic
+	}
+	return ""
+}
+
+func (x *MirrorSchedules) GetExist() bool {
+	if x != nil && x.Exist != nil {
+		return *x.Exist
+	}
+	return false
+}
+
+func (x *MirrorSchedules) GetCompleteMs() int64 {
+	if x != nil && x.CompleteMs != nil {
+		return *x.CompleteMs
+	}
+	return 0
+}
+
+func (x *MirrorSchedules) GetProblem() string {
+	if x != nil && x.Problem != nil {
+		return *x.Problem
+	}
+	return ""
+}
+
+func (x *MirrorSchedules) GetLasting() bool {
+	if x != nil && x.Lasting != nil {
+		return *x.Lasting
+	}
+	return false
+}
+
 type MirrorNote struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         *string                `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
@@ -14744,7 +14836,7 @@ type MirrorNote struct {
 
 func (x *MirrorNote) Reset() {
 	*x = MirrorNote{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14756,7 +14848,7 @@ func (x *MirrorNote) String() string {
 func (*MirrorNote) ProtoMessage() {}
 
 func (x *MirrorNote) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14769,7 +14861,7 @@ func (x *MirrorNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorNote.ProtoReflect.Descriptor instead.
 func (*MirrorNote) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{204}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *MirrorNote) GetTopic() string {
@@ -14804,7 +14896,7 @@ type MirrorSkipped struct {
 
 func (x *MirrorSkipped) Reset() {
 	*x = MirrorSkipped{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14816,7 +14908,7 @@ func (x *MirrorSkipped) String() string {
 func (*MirrorSkipped) ProtoMessage() {}
 
 func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14829,7 +14921,7 @@ func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSkipped.ProtoReflect.Descriptor instead.
 func (*MirrorSkipped) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{205}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *MirrorSkipped) GetTopic() string {
@@ -14864,7 +14956,7 @@ type PutMirror struct {
 
 func (x *PutMirror) Reset() {
 	*x = PutMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14876,7 +14968,7 @@ func (x *PutMirror) String() string {
 func (*PutMirror) ProtoMessage() {}
 
 func (x *PutMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14889,7 +14981,7 @@ func (x *PutMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutMirror.ProtoReflect.Descriptor instead.
 func (*PutMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{206}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *PutMirror) GetMirror() *Mirror {
@@ -14919,13 +15011,14 @@ type StopMirror struct {
 	Topics        [][]byte               `protobuf:"bytes,2,rep,name=topics" json:"topics,omitempty"`
 	PromoteByMs   *int64                 `protobuf:"varint,3,opt,name=promote_by_ms,json=promoteByMs" json:"promote_by_ms,omitempty"`
 	LeftOut       []string               `protobuf:"bytes,4,rep,name=left_out,json=leftOut" json:"left_out,omitempty"`
+	NoSchedules   *bool                  `protobuf:"varint,300,opt,name=no_schedules,json=noSchedules" json:"no_schedules,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StopMirror) Reset() {
 	*x = StopMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14937,7 +15030,7 @@ func (x *StopMirror) String() string {
 func (*StopMirror) ProtoMessage() {}
 
 func (x *StopMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14950,7 +15043,7 @@ func (x *StopMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopMirror.ProtoReflect.Descriptor instead.
 func (*StopMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{207}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *StopMirror) GetName() string {
@@ -14981,6 +15074,13 @@ func (x *StopMirror) GetLeftOut() []string {
 	return nil
 }
 
+func (x *StopMirror) GetNoSchedules() bool {
+	if x != nil && x.NoSchedules != nil {
+		return *x.NoSchedules
+	}
+	return false
+}
+
 type CancelPromotion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
@@ -14990,7 +15090,7 @@ type CancelPromotion struct {
 
 func (x *CancelPromotion) Reset() {
 	*x = CancelPromotion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15002,7 +15102,7 @@ func (x *CancelPromotion) String() string {
 func (*CancelPromotion) ProtoMessage() {}
 
 func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15015,7 +15115,7 @@ func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelPromotion.ProtoReflect.Descriptor instead.
 func (*CancelPromotion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{208}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *CancelPromotion) GetName() string {
@@ -15037,7 +15137,7 @@ type EndPromotion struct {
 
 func (x *EndPromotion) Reset() {
 	*x = EndPromotion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15049,7 +15149,7 @@ func (x *EndPromotion) String() string {
 func (*EndPromotion) ProtoMessage() {}
 
 func (x *EndPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15062,7 +15162,7 @@ func (x *EndPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndPromotion.ProtoReflect.Descriptor instead.
 func (*EndPromotion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{209}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *EndPromotion) GetName() string {
@@ -15103,7 +15203,7 @@ type EndSchemaImport struct {
 
 func (x *EndSchemaImport) Reset() {
 	*x = EndSchemaImport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15115,7 +15215,7 @@ func (x *EndSchemaImport) String() string {
 func (*EndSchemaImport) ProtoMessage() {}
 
 func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15128,7 +15228,7 @@ func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndSchemaImport.ProtoReflect.Descriptor instead.
 func (*EndSchemaImport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{210}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *EndSchemaImport) GetName() string {
@@ -15153,13 +15253,14 @@ type Cutover struct {
 	Closed        *bool                  `protobuf:"varint,4,opt,name=closed" json:"closed,omitempty"`
 	FailedOver    *bool                  `protobuf:"varint,5,opt,name=failed_over,json=failedOver" json:"failed_over,omitempty"`
 	Importing     *bool                  `protobuf:"varint,6,opt,name=importing" json:"importing,omitempty"`
+	NoSchedules   *bool                  `protobuf:"varint,300,opt,name=no_schedules,json=noSchedules" json:"no_schedules,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Cutover) Reset() {
 	*x = Cutover{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15171,7 +15272,7 @@ func (x *Cutover) String() string {
 func (*Cutover) ProtoMessage() {}
 
 func (x *Cutover) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15184,7 +15285,7 @@ func (x *Cutover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cutover.ProtoReflect.Descriptor instead.
 func (*Cutover) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{211}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *Cutover) GetPromoteByMs() int64 {
@@ -15229,6 +15330,13 @@ func (x *Cutover) GetImporting() bool {
 	return false
 }
 
+func (x *Cutover) GetNoSchedules() bool {
+	if x != nil && x.NoSchedules != nil {
+		return *x.NoSchedules
+	}
+	return false
+}
+
 type MirrorRegistry struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Url           *string                `protobuf:"bytes,1,opt,name=url" json:"url,omitempty"`
@@ -15240,7 +15348,7 @@ type MirrorRegistry struct {
 
 func (x *MirrorRegistry) Reset() {
 	*x = MirrorRegistry{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15252,7 +15360,7 @@ func (x *MirrorRegistry) String() string {
 func (*MirrorRegistry) ProtoMessage() {}
 
 func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15265,7 +15373,7 @@ func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorRegistry.ProtoReflect.Descriptor instead.
 func (*MirrorRegistry) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{212}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *MirrorRegistry) GetUrl() string {
@@ -15313,7 +15421,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15325,7 +15433,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15338,7 +15446,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{213}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *Mirror) GetName() string {
@@ -15472,7 +15580,7 @@ type MirrorSource struct {
 
 func (x *MirrorSource) Reset() {
 	*x = MirrorSource{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15484,7 +15592,7 @@ func (x *MirrorSource) String() string {
 func (*MirrorSource) ProtoMessage() {}
 
 func (x *MirrorSource) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15497,7 +15605,7 @@ func (x *MirrorSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSource.ProtoReflect.Descriptor instead.
 func (*MirrorSource) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{214}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *MirrorSource) GetAddrs() []string {
@@ -15587,7 +15695,7 @@ type PauseMirror struct {
 
 func (x *PauseMirror) Reset() {
 	*x = PauseMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15599,7 +15707,7 @@ func (x *PauseMirror) String() string {
 func (*PauseMirror) ProtoMessage() {}
 
 func (x *PauseMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15612,7 +15720,7 @@ func (x *PauseMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseMirror.ProtoReflect.Descriptor instead.
 func (*PauseMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{215}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *PauseMirror) GetName() string {
@@ -15640,7 +15748,7 @@ type DeleteMirror struct {
 
 func (x *DeleteMirror) Reset() {
 	*x = DeleteMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15652,7 +15760,7 @@ func (x *DeleteMirror) String() string {
 func (*DeleteMirror) ProtoMessage() {}
 
 func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15665,7 +15773,7 @@ func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMirror.ProtoReflect.Descriptor instead.
 func (*DeleteMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{216}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *DeleteMirror) GetName() string {
@@ -15702,7 +15810,7 @@ type SyncMirror struct {
 
 func (x *SyncMirror) Reset() {
 	*x = SyncMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15714,7 +15822,7 @@ func (x *SyncMirror) String() string {
 func (*SyncMirror) ProtoMessage() {}
 
 func (x *SyncMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15727,7 +15835,7 @@ func (x *SyncMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirror.ProtoReflect.Descriptor instead.
 func (*SyncMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{217}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *SyncMirror) GetName() string {
@@ -15780,7 +15888,7 @@ type SourceTopic struct {
 
 func (x *SourceTopic) Reset() {
 	*x = SourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15792,7 +15900,7 @@ func (x *SourceTopic) String() string {
 func (*SourceTopic) ProtoMessage() {}
 
 func (x *SourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15805,7 +15913,7 @@ func (x *SourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceTopic.ProtoReflect.Descriptor instead.
 func (*SourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{218}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *SourceTopic) GetId() []byte {
@@ -15871,7 +15979,7 @@ type NewSourceTopic struct {
 
 func (x *NewSourceTopic) Reset() {
 	*x = NewSourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15883,7 +15991,7 @@ func (x *NewSourceTopic) String() string {
 func (*NewSourceTopic) ProtoMessage() {}
 
 func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15896,7 +16004,7 @@ func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSourceTopic.ProtoReflect.Descriptor instead.
 func (*NewSourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{219}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *NewSourceTopic) GetName() string {
@@ -15951,7 +16059,7 @@ type ReportTierStore struct {
 
 func (x *ReportTierStore) Reset() {
 	*x = ReportTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15963,7 +16071,7 @@ func (x *ReportTierStore) String() string {
 func (*ReportTierStore) ProtoMessage() {}
 
 func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15976,7 +16084,7 @@ func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTierStore.ProtoReflect.Descriptor instead.
 func (*ReportTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{220}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *ReportTierStore) GetBroker() int32 {
@@ -16004,7 +16112,7 @@ type RecordCommits struct {
 
 func (x *RecordCommits) Reset() {
 	*x = RecordCommits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16016,7 +16124,7 @@ func (x *RecordCommits) String() string {
 func (*RecordCommits) ProtoMessage() {}
 
 func (x *RecordCommits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16029,7 +16137,7 @@ func (x *RecordCommits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordCommits.ProtoReflect.Descriptor instead.
 func (*RecordCommits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{221}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *RecordCommits) GetTopic() []byte {
@@ -16068,7 +16176,7 @@ type ClaimTierStore struct {
 
 func (x *ClaimTierStore) Reset() {
 	*x = ClaimTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16080,7 +16188,7 @@ func (x *ClaimTierStore) String() string {
 func (*ClaimTierStore) ProtoMessage() {}
 
 func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16093,7 +16201,7 @@ func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimTierStore.ProtoReflect.Descriptor instead.
 func (*ClaimTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{222}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{223}
 }
 
 func (x *ClaimTierStore) GetBroker() int32 {
@@ -16158,7 +16266,7 @@ type UpdateTier struct {
 
 func (x *UpdateTier) Reset() {
 	*x = UpdateTier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16170,7 +16278,7 @@ func (x *UpdateTier) String() string {
 func (*UpdateTier) ProtoMessage() {}
 
 func (x *UpdateTier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16183,7 +16291,7 @@ func (x *UpdateTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateTier.ProtoReflect.Descriptor instead.
 func (*UpdateTier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{223}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *UpdateTier) GetShard() *ShardID {
@@ -16230,7 +16338,7 @@ type FinishTierDeletion struct {
 
 func (x *FinishTierDeletion) Reset() {
 	*x = FinishTierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16242,7 +16350,7 @@ func (x *FinishTierDeletion) String() string {
 func (*FinishTierDeletion) ProtoMessage() {}
 
 func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16255,7 +16363,7 @@ func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishTierDeletion.ProtoReflect.Descriptor instead.
 func (*FinishTierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{224}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *FinishTierDeletion) GetTierDeletion() *TierDeletion {
@@ -16286,7 +16394,7 @@ type Tier struct {
 
 func (x *Tier) Reset() {
 	*x = Tier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16298,7 +16406,7 @@ func (x *Tier) String() string {
 func (*Tier) ProtoMessage() {}
 
 func (x *Tier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16311,7 +16419,7 @@ func (x *Tier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tier.ProtoReflect.Descriptor instead.
 func (*Tier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{225}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *Tier) GetGeneration() uint64 {
@@ -16415,7 +16523,7 @@ type EpochStart struct {
 
 func (x *EpochStart) Reset() {
 	*x = EpochStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16427,7 +16535,7 @@ func (x *EpochStart) String() string {
 func (*EpochStart) ProtoMessage() {}
 
 func (x *EpochStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16440,7 +16548,7 @@ func (x *EpochStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochStart.ProtoReflect.Descriptor instead.
 func (*EpochStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{226}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *EpochStart) GetEpoch() int32 {
@@ -16467,7 +16575,7 @@ type TakeoverStart struct {
 
 func (x *TakeoverStart) Reset() {
 	*x = TakeoverStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16479,7 +16587,7 @@ func (x *TakeoverStart) String() string {
 func (*TakeoverStart) ProtoMessage() {}
 
 func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16492,7 +16600,7 @@ func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeoverStart.ProtoReflect.Descriptor instead.
 func (*TakeoverStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{227}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *TakeoverStart) GetTakeover() uint32 {
@@ -16520,7 +16628,7 @@ type TierStore struct {
 
 func (x *TierStore) Reset() {
 	*x = TierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16532,7 +16640,7 @@ func (x *TierStore) String() string {
 func (*TierStore) ProtoMessage() {}
 
 func (x *TierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16545,7 +16653,7 @@ func (x *TierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStore.ProtoReflect.Descriptor instead.
 func (*TierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{228}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *TierStore) GetId() string {
@@ -16582,7 +16690,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16594,7 +16702,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16607,7 +16715,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{229}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *Claim) GetTakeover() uint32 {
@@ -16655,7 +16763,7 @@ type TierDeletion struct {
 
 func (x *TierDeletion) Reset() {
 	*x = TierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16667,7 +16775,7 @@ func (x *TierDeletion) String() string {
 func (*TierDeletion) ProtoMessage() {}
 
 func (x *TierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16680,7 +16788,7 @@ func (x *TierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierDeletion.ProtoReflect.Descriptor instead.
 func (*TierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{230}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *TierDeletion) GetTopic() []byte {
@@ -16715,7 +16823,7 @@ type ReportMirroredShard struct {
 
 func (x *ReportMirroredShard) Reset() {
 	*x = ReportMirroredShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16727,7 +16835,7 @@ func (x *ReportMirroredShard) String() string {
 func (*ReportMirroredShard) ProtoMessage() {}
 
 func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16740,7 +16848,7 @@ func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirroredShard.ProtoReflect.Descriptor instead.
 func (*ReportMirroredShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{231}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *ReportMirroredShard) GetBroker() int32 {
@@ -16823,7 +16931,7 @@ type AbortedTransaction struct {
 
 func (x *AbortedTransaction) Reset() {
 	*x = AbortedTransaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16835,7 +16943,7 @@ func (x *AbortedTransaction) String() string {
 func (*AbortedTransaction) ProtoMessage() {}
 
 func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16848,7 +16956,7 @@ func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortedTransaction.ProtoReflect.Descriptor instead.
 func (*AbortedTransaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{232}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *AbortedTransaction) GetProducerId() int64 {
@@ -16875,7 +16983,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16887,7 +16995,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16927,7 +17035,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16939,7 +17047,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16986,7 +17094,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16998,7 +17106,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17087,7 +17195,7 @@ type CacheRequest_CallWithSteps struct {
 
 func (x *CacheRequest_CallWithSteps) Reset() {
 	*x = CacheRequest_CallWithSteps{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17099,7 +17207,7 @@ func (x *CacheRequest_CallWithSteps) String() string {
 func (*CacheRequest_CallWithSteps) ProtoMessage() {}
 
 func (x *CacheRequest_CallWithSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17140,7 +17248,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17152,7 +17260,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17207,7 +17315,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17219,7 +17327,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17317,7 +17425,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17329,7 +17437,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17383,7 +17491,7 @@ type HTTPRequest_RecordID struct {
 
 func (x *HTTPRequest_RecordID) Reset() {
 	*x = HTTPRequest_RecordID{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17395,7 +17503,7 @@ func (x *HTTPRequest_RecordID) String() string {
 func (*HTTPRequest_RecordID) ProtoMessage() {}
 
 func (x *HTTPRequest_RecordID) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17436,7 +17544,7 @@ type HTTPRequest_Delivery struct {
 
 func (x *HTTPRequest_Delivery) Reset() {
 	*x = HTTPRequest_Delivery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17448,7 +17556,7 @@ func (x *HTTPRequest_Delivery) String() string {
 func (*HTTPRequest_Delivery) ProtoMessage() {}
 
 func (x *HTTPRequest_Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17517,7 +17625,7 @@ type HTTPRequest_Operation struct {
 
 func (x *HTTPRequest_Operation) Reset() {
 	*x = HTTPRequest_Operation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17529,7 +17637,7 @@ func (x *HTTPRequest_Operation) String() string {
 func (*HTTPRequest_Operation) ProtoMessage() {}
 
 func (x *HTTPRequest_Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17725,7 +17833,7 @@ type HTTPResult_RecordOutcome struct {
 
 func (x *HTTPResult_RecordOutcome) Reset() {
 	*x = HTTPResult_RecordOutcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17737,7 +17845,7 @@ func (x *HTTPResult_RecordOutcome) String() string {
 func (*HTTPResult_RecordOutcome) ProtoMessage() {}
 
 func (x *HTTPResult_RecordOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17790,7 +17898,7 @@ type HTTPResult_Outcome struct {
 
 func (x *HTTPResult_Outcome) Reset() {
 	*x = HTTPResult_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17802,7 +17910,7 @@ func (x *HTTPResult_Outcome) String() string {
 func (*HTTPResult_Outcome) ProtoMessage() {}
 
 func (x *HTTPResult_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17835,7 +17943,7 @@ type ActionQuery_Position struct {
 
 func (x *ActionQuery_Position) Reset() {
 	*x = ActionQuery_Position{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17847,7 +17955,7 @@ func (x *ActionQuery_Position) String() string {
 func (*ActionQuery_Position) ProtoMessage() {}
 
 func (x *ActionQuery_Position) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17887,7 +17995,7 @@ type ActionState_RecordCount struct {
 
 func (x *ActionState_RecordCount) Reset() {
 	*x = ActionState_RecordCount{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17899,7 +18007,7 @@ func (x *ActionState_RecordCount) String() string {
 func (*ActionState_RecordCount) ProtoMessage() {}
 
 func (x *ActionState_RecordCount) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17946,7 +18054,7 @@ type ActionState_Queue struct {
 
 func (x *ActionState_Queue) Reset() {
 	*x = ActionState_Queue{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17958,7 +18066,7 @@ func (x *ActionState_Queue) String() string {
 func (*ActionState_Queue) ProtoMessage() {}
 
 func (x *ActionState_Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18049,7 +18157,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18061,7 +18169,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18116,7 +18224,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18128,7 +18236,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18175,7 +18283,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18187,7 +18295,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18232,7 +18340,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[257]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18244,7 +18352,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[257]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18319,7 +18427,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[257]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18331,7 +18439,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[257]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18375,7 +18483,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18387,7 +18495,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18458,7 +18566,7 @@ type ScheduleDefinition_Timing struct {
 
 func (x *ScheduleDefinition_Timing) Reset() {
 	*x = ScheduleDefinition_Timing{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18470,7 +18578,7 @@ func (x *ScheduleDefinition_Timing) String() string {
 func (*ScheduleDefinition_Timing) ProtoMessage() {}
 
 func (x *ScheduleDefinition_Timing) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18531,7 +18639,7 @@ type ScheduleDefinition_Header struct {
 
 func (x *ScheduleDefinition_Header) Reset() {
 	*x = ScheduleDefinition_Header{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18543,7 +18651,7 @@ func (x *ScheduleDefinition_Header) String() string {
 func (*ScheduleDefinition_Header) ProtoMessage() {}
 
 func (x *ScheduleDefinition_Header) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18583,7 +18691,7 @@ type LagResponse_Point struct {
 
 func (x *LagResponse_Point) Reset() {
 	*x = LagResponse_Point{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[262]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[263]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18595,7 +18703,7 @@ func (x *LagResponse_Point) String() string {
 func (*LagResponse_Point) ProtoMessage() {}
 
 func (x *LagResponse_Point) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[262]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[263]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18635,7 +18743,7 @@ type LagResponse_Series struct {
 
 func (x *LagResponse_Series) Reset() {
 	*x = LagResponse_Series{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[263]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[264]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18647,7 +18755,7 @@ func (x *LagResponse_Series) String() string {
 func (*LagResponse_Series) ProtoMessage() {}
 
 func (x *LagResponse_Series) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[263]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[264]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18687,7 +18795,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[264]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[265]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18699,7 +18807,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[264]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[265]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18741,7 +18849,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[265]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[266]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18753,7 +18861,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[265]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[266]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20156,7 +20264,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05error\x18\n" +
 	" \x01(\tR\x05error\x12\x1f\n" +
 	"\vlast_stable\x18\v \x01(\x03R\n" +
-	"lastStable\"\x89\b\n" +
+	"lastStable\"\xf2\b\n" +
 	"\x0fMirrorDiscovery\x12\x16\n" +
 	"\x06mirror\x18\x01 \x01(\tR\x06mirror\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x122\n" +
@@ -20186,7 +20294,16 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x11unreadable_groups\x18\" \x03(\tR\x10unreadableGroups\x12(\n" +
 	"\x0fschemas_missing\x18\xb6\x02 \x03(\tR\x0eschemasMissing\x12*\n" +
 	"\x10schemas_unlisted\x18\xb7\x02 \x01(\tR\x0fschemasUnlisted\x12*\n" +
-	"\x10schemas_progress\x18\xb8\x02 \x01(\tR\x0fschemasProgress\"L\n" +
+	"\x10schemas_progress\x18\xb8\x02 \x01(\tR\x0fschemasProgress\x12,\n" +
+	"\x11schedules_checked\x18\xc0\x02 \x01(\bR\x10schedulesChecked\x129\n" +
+	"\tschedules\x18\xc1\x02 \x03(\v2\x1a.felix.rpc.MirrorSchedulesR\tschedules\"\x92\x01\n" +
+	"\x0fMirrorSchedules\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x14\n" +
+	"\x05exist\x18\x02 \x01(\bR\x05exist\x12\x1f\n" +
+	"\vcomplete_ms\x18\x03 \x01(\x03R\n" +
+	"completeMs\x12\x18\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblem\x12\x18\n" +
+	"\alasting\x18\x05 \x01(\bR\alasting\"L\n" +
 	"\n" +
 	"MirrorNote\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x12\n" +
@@ -20199,13 +20316,14 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\tPutMirror\x12)\n" +
 	"\x06mirror\x18\x01 \x01(\v2\x11.felix.rpc.MirrorR\x06mirror\x12\x16\n" +
 	"\x06create\x18\x02 \x01(\bR\x06create\x12(\n" +
-	"\x10next_producer_id\x18\x03 \x01(\x03R\x0enextProducerId\"w\n" +
+	"\x10next_producer_id\x18\x03 \x01(\x03R\x0enextProducerId\"\x9b\x01\n" +
 	"\n" +
 	"StopMirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06topics\x18\x02 \x03(\fR\x06topics\x12\"\n" +
 	"\rpromote_by_ms\x18\x03 \x01(\x03R\vpromoteByMs\x12\x19\n" +
-	"\bleft_out\x18\x04 \x03(\tR\aleftOut\"%\n" +
+	"\bleft_out\x18\x04 \x03(\tR\aleftOut\x12\"\n" +
+	"\fno_schedules\x18\xac\x02 \x01(\bR\vnoSchedules\"%\n" +
 	"\x0fCancelPromotion\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x88\x01\n" +
 	"\fEndPromotion\x12\x12\n" +
@@ -20215,7 +20333,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\adeleted\x18\x04 \x03(\fR\adeleted\"U\n" +
 	"\x0fEndSchemaImport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12.\n" +
-	"\bobserved\x18\x02 \x01(\v2\x12.felix.rpc.CutoverR\bobserved\"\xbb\x01\n" +
+	"\bobserved\x18\x02 \x01(\v2\x12.felix.rpc.CutoverR\bobserved\"\xdf\x01\n" +
 	"\aCutover\x12\"\n" +
 	"\rpromote_by_ms\x18\x01 \x01(\x03R\vpromoteByMs\x12\x1f\n" +
 	"\vpromote_all\x18\x02 \x01(\bR\n" +
@@ -20224,7 +20342,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06closed\x18\x04 \x01(\bR\x06closed\x12\x1f\n" +
 	"\vfailed_over\x18\x05 \x01(\bR\n" +
 	"failedOver\x12\x1c\n" +
-	"\timporting\x18\x06 \x01(\bR\timporting\"R\n" +
+	"\timporting\x18\x06 \x01(\bR\timporting\x12\"\n" +
+	"\fno_schedules\x18\xac\x02 \x01(\bR\vnoSchedules\"R\n" +
 	"\x0eMirrorRegistry\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\tR\x04user\x12\x1a\n" +
@@ -20474,7 +20593,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 269)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 270)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -20680,75 +20799,76 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*AppliedSnapshot)(nil),            // 201: felix.rpc.AppliedSnapshot
 	(*MirrorShardStatus)(nil),          // 202: felix.rpc.MirrorShardStatus
 	(*MirrorDiscovery)(nil),            // 203: felix.rpc.MirrorDiscovery
-	(*MirrorNote)(nil),                 // 204: felix.rpc.MirrorNote
-	(*MirrorSkipped)(nil),              // 205: felix.rpc.MirrorSkipped
-	(*PutMirror)(nil),                  // 206: felix.rpc.PutMirror
-	(*StopMirror)(nil),                 // 207: felix.rpc.StopMirror
-	(*CancelPromotion)(nil),            // 208: felix.rpc.CancelPromotion
-	(*EndPromotion)(nil),               // 209: felix.rpc.EndPromotion
-	(*EndSchemaImport)(nil),            // 210: felix.rpc.EndSchemaImport
-	(*Cutover)(nil),                    // 211: felix.rpc.Cutover
-	(*MirrorRegistry)(nil),             // 212: felix.rpc.MirrorRegistry
-	(*Mirror)(nil),                     // 213: felix.rpc.Mirror
-	(*MirrorSource)(nil),               // 214: felix.rpc.MirrorSource
-	(*PauseMirror)(nil),                // 215: felix.rpc.PauseMirror
-	(*DeleteMirror)(nil),               // 216: felix.rpc.DeleteMirror
-	(*SyncMirror)(nil),                 // 217: felix.rpc.SyncMirror
-	(*SourceTopic)(nil),                // 218: felix.rpc.SourceTopic
-	(*NewSourceTopic)(nil),             // 219: felix.rpc.NewSourceTopic
-	(*ReportTierStore)(nil),            // 220: felix.rpc.ReportTierStore
-	(*RecordCommits)(nil),              // 221: felix.rpc.RecordCommits
-	(*ClaimTierStore)(nil),             // 222: felix.rpc.ClaimTierStore
-	(*UpdateTier)(nil),                 // 223: felix.rpc.UpdateTier
-	(*FinishTierDeletion)(nil),         // 224: felix.rpc.FinishTierDeletion
-	(*Tier)(nil),                       // 225: felix.rpc.Tier
-	(*EpochStart)(nil),                 // 226: felix.rpc.EpochStart
-	(*TakeoverStart)(nil),              // 227: felix.rpc.TakeoverStart
-	(*TierStore)(nil),                  // 228: felix.rpc.TierStore
-	(*Claim)(nil),                      // 229: felix.rpc.Claim
-	(*TierDeletion)(nil),               // 230: felix.rpc.TierDeletion
-	(*ReportMirroredShard)(nil),        // 231: felix.rpc.ReportMirroredShard
-	(*AbortedTransaction)(nil),         // 232: felix.rpc.AbortedTransaction
-	nil,                                // 233: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 234: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 235: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 236: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 237: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 238: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 239: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 240: felix.rpc.CacheRequest.Call
-	(*CacheRequest_CallWithSteps)(nil), // 241: felix.rpc.CacheRequest.CallWithSteps
-	(*CacheRequest_Body)(nil),          // 242: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 243: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 244: felix.rpc.CacheOutcomes.Outcome
-	(*HTTPRequest_RecordID)(nil),       // 245: felix.rpc.HTTPRequest.RecordID
-	(*HTTPRequest_Delivery)(nil),       // 246: felix.rpc.HTTPRequest.Delivery
-	(*HTTPRequest_Operation)(nil),      // 247: felix.rpc.HTTPRequest.Operation
-	(*HTTPResult_RecordOutcome)(nil),   // 248: felix.rpc.HTTPResult.RecordOutcome
-	(*HTTPResult_Outcome)(nil),         // 249: felix.rpc.HTTPResult.Outcome
-	(*ActionQuery_Position)(nil),       // 250: felix.rpc.ActionQuery.Position
-	(*ActionState_RecordCount)(nil),    // 251: felix.rpc.ActionState.RecordCount
-	(*ActionState_Queue)(nil),          // 252: felix.rpc.ActionState.Queue
-	(*ReleasedItems_Item)(nil),         // 253: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 254: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 255: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 256: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 257: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 258: felix.rpc.ResolveRequest.Transaction
-	(*ScheduleDefinition_Timing)(nil),  // 259: felix.rpc.ScheduleDefinition.Timing
-	(*ScheduleDefinition_Header)(nil),  // 260: felix.rpc.ScheduleDefinition.Header
-	nil,                                // 261: felix.rpc.QueueGroups.GroupsEntry
-	(*LagResponse_Point)(nil),          // 262: felix.rpc.LagResponse.Point
-	(*LagResponse_Series)(nil),         // 263: felix.rpc.LagResponse.Series
-	(*NodeActivity_Bucket)(nil),        // 264: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 265: felix.rpc.Proposal.Guard
-	nil,                                // 266: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 267: felix.rpc.Topic.OverridesEntry
-	nil,                                // 268: felix.rpc.SourceTopic.ConfigsEntry
+	(*MirrorSchedules)(nil),            // 204: felix.rpc.MirrorSchedules
+	(*MirrorNote)(nil),                 // 205: felix.rpc.MirrorNote
+	(*MirrorSkipped)(nil),              // 206: felix.rpc.MirrorSkipped
+	(*PutMirror)(nil),                  // 207: felix.rpc.PutMirror
+	(*StopMirror)(nil),                 // 208: felix.rpc.StopMirror
+	(*CancelPromotion)(nil),            // 209: felix.rpc.CancelPromotion
+	(*EndPromotion)(nil),               // 210: felix.rpc.EndPromotion
+	(*EndSchemaImport)(nil),            // 211: felix.rpc.EndSchemaImport
+	(*Cutover)(nil),                    // 212: felix.rpc.Cutover
+	(*MirrorRegistry)(nil),             // 213: felix.rpc.MirrorRegistry
+	(*Mirror)(nil),                     // 214: felix.rpc.Mirror
+	(*MirrorSource)(nil),               // 215: felix.rpc.MirrorSource
+	(*PauseMirror)(nil),                // 216: felix.rpc.PauseMirror
+	(*DeleteMirror)(nil),               // 217: felix.rpc.DeleteMirror
+	(*SyncMirror)(nil),                 // 218: felix.rpc.SyncMirror
+	(*SourceTopic)(nil),                // 219: felix.rpc.SourceTopic
+	(*NewSourceTopic)(nil),             // 220: felix.rpc.NewSourceTopic
+	(*ReportTierStore)(nil),            // 221: felix.rpc.ReportTierStore
+	(*RecordCommits)(nil),              // 222: felix.rpc.RecordCommits
+	(*ClaimTierStore)(nil),             // 223: felix.rpc.ClaimTierStore
+	(*UpdateTier)(nil),                 // 224: felix.rpc.UpdateTier
+	(*FinishTierDeletion)(nil),         // 225: felix.rpc.FinishTierDeletion
+	(*Tier)(nil),                       // 226: felix.rpc.Tier
+	(*EpochStart)(nil),                 // 227: felix.rpc.EpochStart
+	(*TakeoverStart)(nil),              // 228: felix.rpc.TakeoverStart
+	(*TierStore)(nil),                  // 229: felix.rpc.TierStore
+	(*Claim)(nil),                      // 230: felix.rpc.Claim
+	(*TierDeletion)(nil),               // 231: felix.rpc.TierDeletion
+	(*ReportMirroredShard)(nil),        // 232: felix.rpc.ReportMirroredShard
+	(*AbortedTransaction)(nil),         // 233: felix.rpc.AbortedTransaction
+	nil,                                // 234: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 235: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 236: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 237: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 238: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 239: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 240: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 241: felix.rpc.CacheRequest.Call
+	(*CacheRequest_CallWithSteps)(nil), // 242: felix.rpc.CacheRequest.CallWithSteps
+	(*CacheRequest_Body)(nil),          // 243: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 244: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 245: felix.rpc.CacheOutcomes.Outcome
+	(*HTTPRequest_RecordID)(nil),       // 246: felix.rpc.HTTPRequest.RecordID
+	(*HTTPRequest_Delivery)(nil),       // 247: felix.rpc.HTTPRequest.Delivery
+	(*HTTPRequest_Operation)(nil),      // 248: felix.rpc.HTTPRequest.Operation
+	(*HTTPResult_RecordOutcome)(nil),   // 249: felix.rpc.HTTPResult.RecordOutcome
+	(*HTTPResult_Outcome)(nil),         // 250: felix.rpc.HTTPResult.Outcome
+	(*ActionQuery_Position)(nil),       // 251: felix.rpc.ActionQuery.Position
+	(*ActionState_RecordCount)(nil),    // 252: felix.rpc.ActionState.RecordCount
+	(*ActionState_Queue)(nil),          // 253: felix.rpc.ActionState.Queue
+	(*ReleasedItems_Item)(nil),         // 254: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 255: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 256: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 257: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 258: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 259: felix.rpc.ResolveRequest.Transaction
+	(*ScheduleDefinition_Timing)(nil),  // 260: felix.rpc.ScheduleDefinition.Timing
+	(*ScheduleDefinition_Header)(nil),  // 261: felix.rpc.ScheduleDefinition.Header
+	nil,                                // 262: felix.rpc.QueueGroups.GroupsEntry
+	(*LagResponse_Point)(nil),          // 263: felix.rpc.LagResponse.Point
+	(*LagResponse_Series)(nil),         // 264: felix.rpc.LagResponse.Series
+	(*NodeActivity_Bucket)(nil),        // 265: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 266: felix.rpc.Proposal.Guard
+	nil,                                // 267: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 268: felix.rpc.Topic.OverridesEntry
+	nil,                                // 269: felix.rpc.SourceTopic.ConfigsEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	233, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	234, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
 	24,  // 2: felix.rpc.SchemaCheck.queries:type_name -> felix.rpc.SchemaQuery
 	97,  // 3: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
 	27,  // 4: felix.rpc.SchemaRequest.verified:type_name -> felix.rpc.SchemaClient
@@ -20766,58 +20886,58 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	37,  // 16: felix.rpc.TierCheckRequest.accept:type_name -> felix.rpc.OffsetRange
 	37,  // 17: felix.rpc.TierCheck.lost:type_name -> felix.rpc.OffsetRange
 	8,   // 18: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	234, // 19: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	235, // 20: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	236, // 21: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	237, // 22: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	235, // 19: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	236, // 20: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	237, // 21: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	238, // 22: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
 	48,  // 23: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
 	49,  // 24: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	238, // 25: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	239, // 26: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	239, // 25: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	240, // 26: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	49,  // 27: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	242, // 28: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	244, // 29: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	243, // 28: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	245, // 29: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
 	97,  // 30: felix.rpc.HTTPRequest.credential:type_name -> felix.rpc.ClientCredential
-	247, // 31: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
-	249, // 32: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
-	243, // 33: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
-	248, // 34: felix.rpc.HTTPResult.published:type_name -> felix.rpc.HTTPResult.RecordOutcome
+	248, // 31: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
+	250, // 32: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
+	244, // 33: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
+	249, // 34: felix.rpc.HTTPResult.published:type_name -> felix.rpc.HTTPResult.RecordOutcome
 	8,   // 35: felix.rpc.ActionQuery.shard:type_name -> felix.rpc.ShardID
-	250, // 36: felix.rpc.ActionQuery.position:type_name -> felix.rpc.ActionQuery.Position
-	251, // 37: felix.rpc.ActionState.records:type_name -> felix.rpc.ActionState.RecordCount
-	252, // 38: felix.rpc.ActionState.queues:type_name -> felix.rpc.ActionState.Queue
+	251, // 36: felix.rpc.ActionQuery.position:type_name -> felix.rpc.ActionQuery.Position
+	252, // 37: felix.rpc.ActionState.records:type_name -> felix.rpc.ActionState.RecordCount
+	253, // 38: felix.rpc.ActionState.queues:type_name -> felix.rpc.ActionState.Queue
 	8,   // 39: felix.rpc.ActionChange.shard:type_name -> felix.rpc.ShardID
 	8,   // 40: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	253, // 41: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	254, // 42: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	255, // 43: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	254, // 41: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	255, // 42: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	256, // 43: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
 	8,   // 44: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
 	8,   // 45: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	256, // 46: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	257, // 47: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	257, // 46: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	258, // 47: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
 	9,   // 48: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	258, // 49: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	259, // 49: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
 	8,   // 50: felix.rpc.QueuePageQuery.shard:type_name -> felix.rpc.ShardID
 	66,  // 51: felix.rpc.QueuePageQuery.since:type_name -> felix.rpc.QueueCheckpoint
 	8,   // 52: felix.rpc.QueuePageUpdate.shard:type_name -> felix.rpc.ShardID
 	66,  // 53: felix.rpc.QueuePageResult.checkpoint:type_name -> felix.rpc.QueueCheckpoint
-	259, // 54: felix.rpc.ScheduleDefinition.timing:type_name -> felix.rpc.ScheduleDefinition.Timing
-	260, // 55: felix.rpc.ScheduleDefinition.headers:type_name -> felix.rpc.ScheduleDefinition.Header
+	260, // 54: felix.rpc.ScheduleDefinition.timing:type_name -> felix.rpc.ScheduleDefinition.Timing
+	261, // 55: felix.rpc.ScheduleDefinition.headers:type_name -> felix.rpc.ScheduleDefinition.Header
 	8,   // 56: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
 	8,   // 57: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	261, // 58: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	262, // 58: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
 	82,  // 59: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
 	8,   // 60: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
 	8,   // 61: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
 	8,   // 62: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
 	8,   // 63: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
 	8,   // 64: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	263, // 65: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
-	264, // 66: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	264, // 65: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
+	265, // 66: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
 	94,  // 67: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
 	94,  // 68: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
 	98,  // 69: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	265, // 70: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	266, // 70: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
 	97,  // 71: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
 	99,  // 72: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
 	100, // 73: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
@@ -20872,20 +20992,20 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	155, // 122: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
 	156, // 123: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
 	104, // 124: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	206, // 125: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
-	215, // 126: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
-	216, // 127: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
-	217, // 128: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
-	231, // 129: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
-	207, // 130: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
-	209, // 131: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
-	210, // 132: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
-	220, // 133: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
-	223, // 134: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
-	224, // 135: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
-	222, // 136: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
-	221, // 137: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
-	208, // 138: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
+	207, // 125: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
+	216, // 126: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
+	217, // 127: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
+	218, // 128: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
+	232, // 129: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
+	208, // 130: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
+	210, // 131: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
+	211, // 132: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
+	221, // 133: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
+	224, // 134: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
+	225, // 135: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
+	223, // 136: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
+	222, // 137: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
+	209, // 138: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
 	138, // 139: felix.rpc.Command.report_missing_logs:type_name -> felix.rpc.ReportMissingLogs
 	140, // 140: felix.rpc.Command.report_later_epochs:type_name -> felix.rpc.ReportLaterEpochs
 	157, // 141: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
@@ -20936,7 +21056,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	179, // 186: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
 	168, // 187: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
 	7,   // 188: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	266, // 189: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	267, // 189: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
 	157, // 190: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
 	7,   // 191: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
 	181, // 192: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
@@ -20952,7 +21072,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	186, // 202: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
 	187, // 203: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
 	176, // 204: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	267, // 205: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	268, // 205: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
 	188, // 206: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
 	189, // 207: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
 	190, // 208: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
@@ -20968,174 +21088,175 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	200, // 218: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
 	192, // 219: felix.rpc.AppliedSnapshot.unreadable:type_name -> felix.rpc.WaitingGroup
 	8,   // 220: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
-	205, // 221: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
-	205, // 222: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
+	206, // 221: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
+	206, // 222: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
 	199, // 223: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
-	204, // 224: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
-	204, // 225: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
-	213, // 226: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
-	211, // 227: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
-	211, // 228: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
-	214, // 229: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
-	212, // 230: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
-	211, // 231: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
-	218, // 232: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
-	268, // 233: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
-	219, // 234: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
-	228, // 235: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
-	229, // 236: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
-	8,   // 237: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
-	225, // 238: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
-	230, // 239: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
-	226, // 240: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
-	227, // 241: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
-	232, // 242: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
-	45,  // 243: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	45,  // 244: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	45,  // 245: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	46,  // 246: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	9,   // 247: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	240, // 248: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
-	240, // 249: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
-	241, // 250: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
-	9,   // 251: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	243, // 252: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	243, // 253: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
-	246, // 254: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
-	240, // 255: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
-	245, // 256: felix.rpc.HTTPRequest.Operation.ids:type_name -> felix.rpc.HTTPRequest.RecordID
-	73,  // 257: felix.rpc.HTTPRequest.Operation.schedule:type_name -> felix.rpc.ScheduleDefinition
-	9,   // 258: felix.rpc.HTTPResult.RecordOutcome.err:type_name -> felix.rpc.Error
-	9,   // 259: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
-	8,   // 260: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	8,   // 261: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	81,  // 262: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	262, // 263: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
-	17,  // 264: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 265: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 266: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	19,  // 267: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 268: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	21,  // 269: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	26,  // 270: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	23,  // 271: felix.rpc.Schemas.Check:input_type -> felix.rpc.SchemaCheck
-	0,   // 272: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	30,  // 273: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 274: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	36,  // 275: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
-	36,  // 276: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
-	38,  // 277: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
-	0,   // 278: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
-	6,   // 279: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	43,  // 280: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 281: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	4,   // 282: felix.rpc.Broker.SchemaRejections:input_type -> felix.rpc.Bytes
-	50,  // 283: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	52,  // 284: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	54,  // 285: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
-	54,  // 286: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
-	56,  // 287: felix.rpc.Actions.Inspect:input_type -> felix.rpc.ActionQuery
-	58,  // 288: felix.rpc.Actions.Apply:input_type -> felix.rpc.ActionChange
-	59,  // 289: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	61,  // 290: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	63,  // 291: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	65,  // 292: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	8,   // 293: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	85,  // 294: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	78,  // 295: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	79,  // 296: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	78,  // 297: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	84,  // 298: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
-	79,  // 299: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
-	79,  // 300: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
-	76,  // 301: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
-	67,  // 302: felix.rpc.Queues.ReadPage:input_type -> felix.rpc.QueuePageQuery
-	69,  // 303: felix.rpc.Queues.ApplyPage:input_type -> felix.rpc.QueuePageUpdate
-	79,  // 304: felix.rpc.Queues.CreateIfEmpty:input_type -> felix.rpc.QueueSeek
-	72,  // 305: felix.rpc.Schedules.ApplyPage:input_type -> felix.rpc.SchedulePageUpdate
-	74,  // 306: felix.rpc.ShareGroups.Subscription:input_type -> felix.rpc.ShareSubscriptionQuery
-	86,  // 307: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	87,  // 308: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 309: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 310: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	88,  // 311: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
-	96,  // 312: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 313: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	91,  // 314: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 315: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 316: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 317: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 318: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 319: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 320: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
-	193, // 321: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
-	195, // 322: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
-	201, // 323: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
-	0,   // 324: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 325: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	18,  // 326: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 327: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 328: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 329: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	22,  // 330: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	25,  // 331: felix.rpc.Schemas.Check:output_type -> felix.rpc.SchemaCheckResults
-	33,  // 332: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	31,  // 333: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 334: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	40,  // 335: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
-	40,  // 336: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
-	39,  // 337: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
-	28,  // 338: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
-	44,  // 339: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 340: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	47,  // 341: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	42,  // 342: felix.rpc.Broker.SchemaRejections:output_type -> felix.rpc.SchemaRejectionSummary
-	51,  // 343: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	53,  // 344: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	55,  // 345: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
-	55,  // 346: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
-	57,  // 347: felix.rpc.Actions.Inspect:output_type -> felix.rpc.ActionState
-	0,   // 348: felix.rpc.Actions.Apply:output_type -> felix.rpc.Empty
-	60,  // 349: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	62,  // 350: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	64,  // 351: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 352: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	80,  // 353: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	83,  // 354: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
-	81,  // 355: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 356: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 357: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	0,   // 358: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
-	198, // 359: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
-	0,   // 360: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
-	77,  // 361: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
-	68,  // 362: felix.rpc.Queues.ReadPage:output_type -> felix.rpc.QueuePage
-	70,  // 363: felix.rpc.Queues.ApplyPage:output_type -> felix.rpc.QueuePageResult
-	0,   // 364: felix.rpc.Queues.CreateIfEmpty:output_type -> felix.rpc.Empty
-	71,  // 365: felix.rpc.Schedules.ApplyPage:output_type -> felix.rpc.ScheduleCheckpoint
-	75,  // 366: felix.rpc.ShareGroups.Subscription:output_type -> felix.rpc.ShareSubscription
-	4,   // 367: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 368: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 369: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	90,  // 370: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	89,  // 371: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
-	180, // 372: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 373: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	92,  // 374: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 375: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	93,  // 376: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 377: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	95,  // 378: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 379: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	191, // 380: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
-	194, // 381: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
-	196, // 382: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
-	0,   // 383: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
-	324, // [324:384] is the sub-list for method output_type
-	264, // [264:324] is the sub-list for method input_type
-	264, // [264:264] is the sub-list for extension type_name
-	264, // [264:264] is the sub-list for extension extendee
-	0,   // [0:264] is the sub-list for field type_name
+	205, // 224: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
+	205, // 225: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
+	204, // 226: felix.rpc.MirrorDiscovery.schedules:type_name -> felix.rpc.MirrorSchedules
+	214, // 227: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
+	212, // 228: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
+	212, // 229: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
+	215, // 230: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
+	213, // 231: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
+	212, // 232: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
+	219, // 233: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
+	269, // 234: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
+	220, // 235: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
+	229, // 236: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
+	230, // 237: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
+	8,   // 238: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
+	226, // 239: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
+	231, // 240: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
+	227, // 241: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
+	228, // 242: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
+	233, // 243: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
+	45,  // 244: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	45,  // 245: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	45,  // 246: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	46,  // 247: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	9,   // 248: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	241, // 249: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
+	241, // 250: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
+	242, // 251: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
+	9,   // 252: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	244, // 253: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	244, // 254: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
+	247, // 255: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
+	241, // 256: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
+	246, // 257: felix.rpc.HTTPRequest.Operation.ids:type_name -> felix.rpc.HTTPRequest.RecordID
+	73,  // 258: felix.rpc.HTTPRequest.Operation.schedule:type_name -> felix.rpc.ScheduleDefinition
+	9,   // 259: felix.rpc.HTTPResult.RecordOutcome.err:type_name -> felix.rpc.Error
+	9,   // 260: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
+	8,   // 261: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	8,   // 262: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	81,  // 263: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	263, // 264: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
+	17,  // 265: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 266: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 267: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	19,  // 268: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 269: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	21,  // 270: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	26,  // 271: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	23,  // 272: felix.rpc.Schemas.Check:input_type -> felix.rpc.SchemaCheck
+	0,   // 273: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	30,  // 274: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 275: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	36,  // 276: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
+	36,  // 277: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
+	38,  // 278: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
+	0,   // 279: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
+	6,   // 280: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	43,  // 281: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 282: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	4,   // 283: felix.rpc.Broker.SchemaRejections:input_type -> felix.rpc.Bytes
+	50,  // 284: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	52,  // 285: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	54,  // 286: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
+	54,  // 287: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
+	56,  // 288: felix.rpc.Actions.Inspect:input_type -> felix.rpc.ActionQuery
+	58,  // 289: felix.rpc.Actions.Apply:input_type -> felix.rpc.ActionChange
+	59,  // 290: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	61,  // 291: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	63,  // 292: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	65,  // 293: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	8,   // 294: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	85,  // 295: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	78,  // 296: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	79,  // 297: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	78,  // 298: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	84,  // 299: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
+	79,  // 300: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
+	79,  // 301: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
+	76,  // 302: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
+	67,  // 303: felix.rpc.Queues.ReadPage:input_type -> felix.rpc.QueuePageQuery
+	69,  // 304: felix.rpc.Queues.ApplyPage:input_type -> felix.rpc.QueuePageUpdate
+	79,  // 305: felix.rpc.Queues.CreateIfEmpty:input_type -> felix.rpc.QueueSeek
+	72,  // 306: felix.rpc.Schedules.ApplyPage:input_type -> felix.rpc.SchedulePageUpdate
+	74,  // 307: felix.rpc.ShareGroups.Subscription:input_type -> felix.rpc.ShareSubscriptionQuery
+	86,  // 308: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	87,  // 309: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 310: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 311: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	88,  // 312: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
+	96,  // 313: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 314: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	91,  // 315: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 316: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 317: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 318: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 319: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 320: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 321: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
+	193, // 322: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
+	195, // 323: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
+	201, // 324: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
+	0,   // 325: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 326: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 327: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 328: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 329: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 330: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 331: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	25,  // 332: felix.rpc.Schemas.Check:output_type -> felix.rpc.SchemaCheckResults
+	33,  // 333: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	31,  // 334: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 335: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	40,  // 336: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
+	40,  // 337: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
+	39,  // 338: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
+	28,  // 339: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
+	44,  // 340: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 341: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	47,  // 342: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	42,  // 343: felix.rpc.Broker.SchemaRejections:output_type -> felix.rpc.SchemaRejectionSummary
+	51,  // 344: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	53,  // 345: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	55,  // 346: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
+	55,  // 347: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
+	57,  // 348: felix.rpc.Actions.Inspect:output_type -> felix.rpc.ActionState
+	0,   // 349: felix.rpc.Actions.Apply:output_type -> felix.rpc.Empty
+	60,  // 350: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	62,  // 351: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	64,  // 352: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 353: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	80,  // 354: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	83,  // 355: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	81,  // 356: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 357: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 358: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 359: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	198, // 360: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
+	0,   // 361: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
+	77,  // 362: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
+	68,  // 363: felix.rpc.Queues.ReadPage:output_type -> felix.rpc.QueuePage
+	70,  // 364: felix.rpc.Queues.ApplyPage:output_type -> felix.rpc.QueuePageResult
+	0,   // 365: felix.rpc.Queues.CreateIfEmpty:output_type -> felix.rpc.Empty
+	71,  // 366: felix.rpc.Schedules.ApplyPage:output_type -> felix.rpc.ScheduleCheckpoint
+	75,  // 367: felix.rpc.ShareGroups.Subscription:output_type -> felix.rpc.ShareSubscription
+	4,   // 368: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 369: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 370: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	90,  // 371: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	89,  // 372: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
+	180, // 373: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 374: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	92,  // 375: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 376: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	93,  // 377: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 378: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	95,  // 379: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 380: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	191, // 381: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
+	194, // 382: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
+	196, // 383: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
+	0,   // 384: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
+	325, // [325:385] is the sub-list for method output_type
+	265, // [265:325] is the sub-list for method input_type
+	265, // [265:265] is the sub-list for extension type_name
+	265, // [265:265] is the sub-list for extension extendee
+	0,   // [0:265] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -21220,7 +21341,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   269,
+			NumMessages:   270,
 			NumExtensions: 0,
 			NumServices:   20,
 		},

@@ -1,0 +1,143 @@
+package schedule_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/groups/schedule"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica/projection/projectiontest"
+)
+
+// readPages returns the pages that follow since, with one entry each, and the checkpoint after them.
+func (h *harness) readPages(since schedule.Checkpoint) (pages [][]byte, _ schedule.Checkpoint) {
+	for {
+		encoded, err := h.s.ReadPage(h.ctx, schedule.PageQuery{Topic: h.topic.ID, Since: since, MaxBytes: 1})
+		h.ok(err)
+		page, err := schedule.DecodePage(encoded)
+		h.ok(err)
+		if pages, since = append(pages, encoded), page.Next; page.Complete {
+			return pages, since
+		}
+	}
+}
+
+func (h *harness) setMirror(m metadata.MirroredTopic) {
+	h.changeTopic(func(t *metadata.Topic) { t.Mirror = &m })
+}
+
+// becomeStandby restarts without schedules, as a copy of the topic that it was.
+func (h *harness) becomeStandby() {
+	h.stop()
+	h.state = projectiontest.NewLog()
+	h.setMirror(metadata.MirroredTopic{SourceID: h.topic.ID})
+	h.start()
+}
+
+func (h *harness) applyPage(page []byte) (schedule.Checkpoint, error) {
+	return h.s.ApplyPage(h.ctx, schedule.PageUpdate{Topic: h.topic.ID, Page: page})
+}
+
+// expectAfter applies pages, and checks the names of the schedules.
+func (h *harness) expectAfter(pages [][]byte, want ...string) (checkpoint schedule.Checkpoint) {
+	h.t.Helper()
+	for _, page := range pages {
+		var err error
+		checkpoint, err = h.applyPage(page)
+		h.ok(err)
+	}
+	var names []string
+	for _, info := range h.list() {
+		names = append(names, info.Definition.Name)
+	}
+	h.equal("schedules", names, want)
+	return checkpoint
+}
+
+func TestCopyDeletesUnlistedSchedulesOnlyWhenItIsComplete(t *testing.T) {
+	run(t, func(h *harness) {
+		for _, name := range []string{"a", "b", "c"} {
+			h.put(name, every(time.Hour))
+		}
+		first, checkpoint := h.readPages(schedule.Checkpoint{})
+		_, err := h.s.Delete(h.ctx, h.topic, "a")
+		h.ok(err)
+		deletion, _ := h.readPages(checkpoint)
+		h.restartAfter(0)
+		second, _ := h.readPages(checkpoint) // of a journal that is gone
+		h.equal("pages", fmt.Sprint(len(first), len(deletion), len(second)), "3 1 2")
+
+		h.becomeStandby()
+		h.equal("checkpoint after a gap", h.expectAfter(first[1:]), schedule.Checkpoint{})
+		h.equal("checkpoint", h.expectAfter(first, "a", "b", "c"), checkpoint)
+		h.expectAfter(deletion, "b", "c")
+		h.expectAfter(first, "a", "b", "c")
+		h.expectAfter(second[:1], "a", "b", "c")
+		h.expectAfter(second[1:], "b", "c")
+		h.advance(2 * time.Hour)
+		h.wantTicks("")
+	})
+}
+
+func TestPageAppliesOnlyToARunningCopyOfItsTopic(t *testing.T) {
+	run(t, func(h *harness) {
+		none, _ := h.readPages(schedule.Checkpoint{})
+		h.put("a", every(time.Hour))
+		pages, _ := h.readPages(schedule.Checkpoint{})
+		h.becomeStandby()
+		h.expectAfter(pages, "a")
+
+		h.setMirror(metadata.MirroredTopic{SourceID: ids.TopicID{2}})
+		_, err := h.applyPage(none[0])
+		h.wantError(err, errcode.InvalidRequest, "created the topic again")
+		h.setMirror(metadata.MirroredTopic{SourceID: h.topic.ID, State: metadata.MirrorStopping})
+		_, err = h.applyPage(none[0])
+		h.wantError(err, errcode.InvalidRequest, "no mirror is copying")
+		h.expectAfter(nil, "a")
+	})
+}
+
+func TestCopiedTickIsWrittenAgainOnlyIfItNeverArrives(t *testing.T) {
+	for steps, want := range map[string]int{
+		"tick page stop":      0,
+		"page tick stop":      0,
+		"page tick idle stop": 0,
+		"page idle tick stop": 0,
+		"page stop":           1,
+		"page stop other":     1,
+	} {
+		t.Run(steps, func(t *testing.T) {
+			run(t, func(h *harness) {
+				h.put("a", every(time.Minute))
+				h.advance(time.Minute)
+				pages, checkpoint := h.readPages(schedule.Checkpoint{})
+				idle, _ := h.readPages(checkpoint)
+				h.stop()
+				h.stream = projectiontest.NewLog()
+				h.becomeStandby()
+				for step := range strings.FieldsSeq(steps) {
+					switch step {
+					case "page":
+						h.expectAfter(pages, "a")
+					case "idle":
+						h.expectAfter(idle, "a")
+					case "tick":
+						h.produce(recordbatch.BuilderOptions{}, "a", time.Minute)
+					case "other":
+						h.produce(recordbatch.BuilderOptions{}, "other", time.Minute)
+					case "stop":
+						h.stop()
+						h.setMirror(metadata.MirroredTopic{State: metadata.MirrorStopped})
+					}
+				}
+				h.restartAfter(time.Second)
+				h.equal("ticks written here", len(h.ticks()), want)
+			})
+		})
+	}
+}
