@@ -123,7 +123,7 @@ func (sess *session) setSchedule(ctx context.Context, t *metadata.Topic, m *wire
 }
 
 func (sess *session) auditSchedule(t *metadata.Topic, m wire.ScheduleRequest, name string) {
-	sess.c.s.opts.Audit.Changed(sess.actor(), wire.TypeOf(m), "schedule:"+t.FullName()+"/"+name)
+	sess.c.s.opts.Audit.PossiblyChanged(sess.actor(), wire.TypeOf(m), "schedule:"+t.FullName()+"/"+name)
 }
 
 func scheduleInfo(info *schedule.Info) wire.ScheduleInfo {

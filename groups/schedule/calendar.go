@@ -74,7 +74,7 @@ func (c calendar) periodAt(unix int64) period {
 	case end.IsZero():
 		p.end = maxAtMs
 	case p.end <= unix:
-		// Where a rule continues a zone's table, ZoneBounds ends each year after 365 days, even a leap year.
+		// Some releases of Go end a leap year after 365 days, which would keep the search from advancing.
 		p.end += daySeconds
 	}
 	return p

@@ -82,7 +82,8 @@ func (h *harness) changeTopic(change func(*metadata.Topic)) {
 	defer h.mu.Unlock()
 	t := metadata.Topic{
 		ID: ids.TopicID{1}, Tenant: "acme", Namespace: "default", Name: "billing", Durable: true,
-		Partitions: make([]metadata.Partition, 1), Config: &kafkaconfig.TopicConfig{MaxMessageBytes: 1 << 20},
+		Partitions: []metadata.Partition{{Leader: projectiontest.Self}},
+		Config:     &kafkaconfig.TopicConfig{MaxMessageBytes: 1 << 20},
 	}
 	change(&t)
 	b := metadata.NewBuilder(h.image)
@@ -111,7 +112,9 @@ func (h *harness) open(state *projectiontest.Log) {
 		},
 	})
 	h.s, h.stop = h.queues.Schedules(), func() { host.Close(h.ctx) }
-	h.list() // loads the table
+	host.Start()
+	host.TermChanged(h.topic.Shard(0).WithKind(ids.QueueLog))
+	synctest.Wait()
 }
 
 func (h *harness) start() {

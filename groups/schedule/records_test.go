@@ -48,6 +48,30 @@ func TestRecordFormats(t *testing.T) {
 	testutil.ExpectDecoded(t, []any{pinnedDefinition, pinnedProgress, ids.Offset(900)}, []any{s.def, s.progress, table.mark}, nil)
 }
 
+func TestInvalidRecordIsRejected(t *testing.T) {
+	for _, key := range []string{"", "\x3fa", "\x43a"} {
+		if Owns([]byte(key)) {
+			t.Errorf("claimed the key %q", key)
+		}
+	}
+	reserved := stored{Definition: Definition{Headers: []recordbatch.RecordHeader{{Key: tickHeader}}}}
+	for name, r := range map[string]struct {
+		key   string
+		value []byte
+	}{
+		"no name":           {"\x41", pinnedProgress.encode(nil)},
+		"a mark with one":   {"\x42\xff", []byte{2}},
+		"a negative time":   {"\x41a", progress{nextMs: -1}.encode(nil)},
+		"an unknown flag":   {"\x40a", append([]byte{8}, pinnedDefinition.encode(nil)[1:]...)},
+		"a cut string":      {"\x40a", []byte{0, 0, 0, 4, 'c'}},
+		"a reserved header": {"\x40a", reserved.encode(nil)},
+	} {
+		if newReplayTable().Apply([]byte(r.key), r.value) == nil {
+			t.Errorf("accepted %s", name)
+		}
+	}
+}
+
 func TestPageFormat(t *testing.T) {
 	want := &Page{
 		Topic: ids.TopicID{1, 15: 2}, Since: Checkpoint{3, 4}, Next: Checkpoint{5, 6}, Complete: true, mark: 7,

@@ -207,6 +207,8 @@ func TestInvalidDefinitionNamesItsFieldAndChangesNothing(t *testing.T) {
 		h.wantError(withHeaders(1, "h", 1000), errcode.BatchTooLarge, "max.message.bytes")
 		h.changeTopic(func(t *metadata.Topic) { t.Durable = false })
 		h.wantError(withHeaders(0, "", 0), errcode.InvalidRequest, "only in memory")
+		h.changeTopic(func(t *metadata.Topic) { t.Internal = true })
+		h.wantError(withHeaders(0, "", 0), errcode.InvalidRequest, "cannot have schedules")
 		h.changeTopic(func(*metadata.Topic) {})
 		h.equal("state", h.snapshot(), before)
 
@@ -241,8 +243,10 @@ func TestListIsPagedByCountAndSize(t *testing.T) {
 			return fmt.Sprint(list[0].Definition.Name, " ", len(list), " ", next)
 		}
 		h.equal("pages", []string{page("", 2), page("01x", 1000), page("38", 2)}, "[00 2 02 02 31 33 38 2 ]")
-		if _, err := h.s.Get(h.ctx, h.topic, "0"); !errors.Is(err, schedule.ErrNotFound) {
-			t.Errorf("got %v for a prefix of a name", err)
+		for _, name := range []string{"0", "last"} {
+			if _, err := h.s.Get(h.ctx, h.topic, name); !errors.Is(err, schedule.ErrNotFound) {
+				t.Errorf("got %v for %s", err, name)
+			}
 		}
 		for _, want := range []bool{true, false} {
 			existed, err := h.s.Delete(h.ctx, h.topic, "07")

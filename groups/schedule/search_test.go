@@ -10,6 +10,7 @@ import (
 
 	"github.com/felixlog/felix/groups/schedule"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -170,5 +171,40 @@ func TestSearchContinuesAfterATrimmedMark(t *testing.T) {
 		}, timeOut)
 		h.advance(time.Minute)
 		h.wantTicks("a@1s")
+	})
+}
+
+func TestLoadFindsTheLastTickWithoutARequestOrADueTick(t *testing.T) {
+	run(t, func(h *harness) {
+		h.put("a", h.once(time.Second))
+		h.advance(time.Second)
+		h.stop()
+		h.stream = h.prefix(h.stream, 0)
+		h.start()
+		h.advance(time.Millisecond)
+		h.equal("ticks", h.dueTicks(), "[a@1s]")
+
+		// Only the deletion of the mark is lost.
+		h.stop()
+		h.rewriteState(func(_, value []byte) []byte { return value })
+		h.put("b", h.once(day)) // would wait forever for a search that no tick starts
+	})
+}
+
+func TestSearchGivesUpAfterTooManyRecords(t *testing.T) {
+	testutil.Slow(t)
+	run(t, func(h *harness) {
+		h.put("a", h.once(time.Second))
+		h.intercept(func([]byte) error {
+			h.intercept(nil, nil)
+			for range 257 {
+				b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{})
+				b.Append(1, nil, make([]byte, 1<<20))
+				h.append(b)
+			}
+			return nil
+		}, timeOut)
+		h.advance(2 * time.Second)
+		h.equal("the offset of the repeated tick", h.get("a").LastOffset, 258)
 	})
 }

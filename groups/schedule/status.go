@@ -61,14 +61,10 @@ type failure struct {
 }
 
 func (s *Service) failures() (list []failure) {
-	type authors struct {
-		topic    *metadata.Topic
-		accesses map[string]int
-	}
-	var all []authors
+	accesses := map[*Table][]string{}
 	s.host.EachLoaded(func(t *Table) {
 		if len(t.accesses) > 0 {
-			all = append(all, authors{t.topic, maps.Clone(t.accesses)})
+			accesses[t] = slices.Collect(maps.Keys(t.accesses))
 		}
 		var first *schedule
 		for failed := range t.problems {
@@ -81,11 +77,35 @@ func (s *Service) failures() (list []failure) {
 		}
 	})
 	// An author is reported before a tick is due, which may take a year.
-	for _, a := range all {
-		for access, count := range a.accesses {
-			if err := s.checkAuthor(a.topic, access); err != nil {
-				list = append(list, failure{a.topic, count, errcode.ClientMessage(err)})
+	for t, authors := range accesses {
+		list = append(list, t.pauses(authors)...)
+	}
+	return list
+}
+
+// pauses returns a failure for each of the authors who may not write, and has a schedule with a next tick. It must be
+// called without the lock.
+func (t *Table) pauses(accesses []string) (list []failure) {
+	denied := map[string]*failure{}
+	for _, access := range accesses {
+		if err := t.s.checkAuthor(t.topic, access); err != nil {
+			denied[access] = &failure{topic: t.topic, reason: errcode.ClientMessage(err)}
+		}
+	}
+	if len(denied) == 0 {
+		return nil
+	}
+	_ = t.update(func() { // after an error, another table reports them
+		t.schedules.Scan(func(_ string, s *schedule) bool {
+			if f := denied[s.def.author.Access]; f != nil && s.progress.nextMs != 0 {
+				f.count++
 			}
+			return true
+		})
+	})
+	for _, f := range denied {
+		if f.count > 0 {
+			list = append(list, *f)
 		}
 	}
 	return list

@@ -18,7 +18,7 @@ import (
 
 // Approximate memory in bytes, beside the texts.
 const (
-	scheduleBytes = 512 // including its entries in a journal
+	scheduleBytes = 640 // including its entries in a journal
 	headerBytes   = 64
 )
 

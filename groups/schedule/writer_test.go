@@ -128,24 +128,26 @@ func TestSchedulePausesWhileItsAuthorMayNotWrite(t *testing.T) {
 		h.put("taken", every(time.Minute))
 		h.ok(h.tryPut("bobs", h.once(time.Minute), "", bob))
 		h.ok(h.tryPut("unchecked", h.once(61*time.Second), "", schedule.Author{Principal: "User:ann", User: "ann"}))
+		h.put("done", h.once(0))
+		h.advance(time.Millisecond)
 		h.deny("ann", true)
 		h.deny("", true)
 		const warning = "on billing of tenant acme cannot write; see felixctl schedule ls: ann may not write]"
 		h.equal("warnings before a tick is due", h.s.Warnings(), "[2 schedules "+warning)
 		h.advance(90 * time.Second)
-		h.wantTicks("bobs@1m0s unchecked@1m1s")
+		h.wantTicks("done@0s+1ms bobs@1m0s unchecked@1m1s")
 		batches := h.state.Batches()
 		h.advance(10 * time.Second)
 		h.equal("state batches during the pause", h.state.Batches(), batches)
-		h.equal("problems", []string{h.get("anns").Problem, h.get("bobs").Problem}, "[ann may not write ]")
+		h.equal("problems", []string{h.get("anns").Problem, h.get("bobs").Problem, h.get("done").Problem}, "[ann may not write  ]")
 
 		h.ok(h.tryPut("taken", every(time.Minute), "", bob))
 		h.advance(time.Second)
 		h.equal("warnings", h.s.Warnings(), "[1 schedule "+warning)
-		h.equal("ticks", len(h.ticks()), 3)
+		h.equal("ticks", len(h.ticks()), 4)
 		h.deny("ann", false)
 		h.advance(3 * time.Second)
-		h.equal("afterwards", []any{len(h.ticks()), h.s.Warnings()}, "[4 []]")
+		h.equal("afterwards", []any{len(h.ticks()), h.s.Warnings()}, "[5 []]")
 	})
 }
 
@@ -184,5 +186,41 @@ func TestNoTickPrecedesTheCommitOfItsMark(t *testing.T) {
 		h.state.Resume()
 		h.advance(5 * time.Second)
 		h.equal("ticks", len(h.ticks()), 1)
+	})
+}
+
+func TestDeletedScheduleHasNoProblem(t *testing.T) {
+	run(t, func(h *harness) {
+		h.put("a", every(time.Second))
+		h.intercept(timeOut, nil)
+		h.advance(time.Second)
+		_, err := h.s.Delete(h.ctx, h.topic, "a")
+		h.equal("deletion", []any{err, h.s.Warnings()}, "[<nil> []]")
+	})
+}
+
+func TestTickOfADiscardedTableIsNotStoredInItsSuccessor(t *testing.T) {
+	run(t, func(h *harness) {
+		h.put("a", every(time.Minute))
+		release := make(chan struct{})
+		h.intercept(nil, func([]byte) error {
+			<-release
+			return nil
+		})
+		h.advance(time.Minute)
+		waiting := make(chan error)
+		go func() { waiting <- h.tryPut("a", every(time.Hour), "", ann) }()
+		h.advance(time.Second)
+		h.state.FailAppends(errcode.New(errcode.Overloaded, "full"))
+		h.wantError(h.tryPut("b", every(time.Hour), "", ann), errcode.Overloaded, "")
+		h.state.FailAppends(nil)
+		<-waiting // it must not wait for the tick of a table that has stopped
+		h.advance(time.Second)
+		h.put("a", every(time.Hour))
+		batches := h.state.Batches()
+		close(release)
+		h.advance(time.Minute)
+		h.equal("state batches", h.state.Batches(), batches)
+		h.wantTicks("a@1m0s")
 	})
 }
