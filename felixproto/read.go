@@ -148,10 +148,10 @@ func (p *page) read(ctx context.Context, shard *broker.Shard) error {
 		if p.end == p.next+1 {
 			maxBytes = 1 // the batch of one job, which is returned whole
 		}
-		chunks, _, err := shard.CommittedNoWait().Read(ctx, p.next, maxBytes, true, nil)
+		chunks, decoded, err := shard.CommittedNoWait().ReadRecords(ctx, p.next, maxBytes)
 		for _, c := range chunks {
 			if err == nil {
-				err = p.addChunk(c.Data)
+				err = p.addChunk(c.Data, decoded)
 			}
 			c.Ref.Release()
 		}
@@ -168,7 +168,7 @@ func (p *page) read(ctx context.Context, shard *broker.Shard) error {
 // pageOverhead is the number of extra bytes read to allow for batch headers.
 const pageOverhead = 4 << 10
 
-func (p *page) addChunk(data []byte) error {
+func (p *page) addChunk(data []byte, decoded *recordbatch.Decoded) error {
 	for len(data) > 0 && !p.full && p.next < p.end {
 		h, batch, rest, err := recordbatch.Next(data)
 		if err != nil {
@@ -179,7 +179,7 @@ func (p *page) addChunk(data []byte) error {
 			p.next = min(ids.Offset(h.NextOffset()), p.end)
 			continue
 		}
-		if err := p.addBatch(batch, ids.Offset(h.NextOffset())); err != nil {
+		if err := p.addBatch(batch, decoded, ids.Offset(h.NextOffset())); err != nil {
 			p.undecodableEnd = ids.Offset(h.NextOffset())
 			return err
 		}
@@ -192,8 +192,8 @@ func (p *page) addChunk(data []byte) error {
 
 // addBatch adds a batch's records until the page is full. It copies the payloads, because the response outlives the
 // read buffer.
-func (p *page) addBatch(batch []byte, end ids.Offset) error {
-	r, err := recordbatch.NewRecordReader(batch, p.s.opts.MaxDecodedBytes)
+func (p *page) addBatch(batch []byte, decoded *recordbatch.Decoded, end ids.Offset) error {
+	r, err := recordbatch.NewRecordReaderAt(batch, decoded, int64(p.next), p.s.opts.MaxDecodedBytes)
 	if err != nil {
 		return err
 	}
@@ -202,6 +202,7 @@ func (p *page) addBatch(batch []byte, end ids.Offset) error {
 		offset := ids.Offset(r.Record.Offset)
 		p.followSpans(offset, end)
 		if offset < p.next {
+			r.SkipTo(int64(p.next))
 			continue
 		}
 		if offset < p.end && p.span.Withhold(&r.Record) {

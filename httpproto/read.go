@@ -260,29 +260,34 @@ func (p *page) fill(span *queue.Span, maxRecords int, withhold func(*recordbatch
 		if span.End == from+1 {
 			size = 1 // the batch of one job, which is returned whole
 		}
-		read := p.shard.Committed().Read
-		if p.uncommitted {
-			read = p.shard.Read
-		}
-		chunks, n, err := read(p.ctx, from, size, true, nil)
+		chunks, decoded, err := p.read(from, size)
 		for _, chunk := range chunks {
 			if err == nil {
-				err = p.addBatches(span, chunk.Data, maxRecords, withhold)
+				err = p.addBatches(span, chunk.Data, decoded, maxRecords, withhold)
 			}
+			scanned += len(chunk.Data)
 			chunk.Ref.Release()
 		}
 		if err == nil && len(chunks) == 0 {
 			span.Next = span.End // compaction has removed the rest
 		}
-		if scanned += n; err != nil || span.Next == from {
+		if err != nil || span.Next == from {
 			return err
 		}
 	}
 	return nil
 }
 
+func (p *page) read(from ids.Offset, maxBytes int) ([]broker.Chunk, *recordbatch.Decoded, error) {
+	if p.uncommitted {
+		chunks, _, err := p.shard.Read(p.ctx, from, maxBytes, true, nil)
+		return chunks, nil, err
+	}
+	return p.shard.Committed().ReadRecords(p.ctx, from, maxBytes)
+}
+
 func (p *page) addBatches(
-	span *queue.Span, data []byte, maxRecords int, withhold func(*recordbatch.Record) bool,
+	span *queue.Span, data []byte, decoded *recordbatch.Decoded, maxRecords int, withhold func(*recordbatch.Record) bool,
 ) error {
 	for len(data) > 0 && !p.full && span.Next < span.End {
 		h, batch, rest, err := recordbatch.Next(data)
@@ -291,10 +296,17 @@ func (p *page) addBatches(
 		}
 		data = rest
 		end := min(ids.Offset(h.NextOffset()), span.End)
-		add := func(maxDecodedBytes int) error { return p.addBatch(span, batch, maxDecodedBytes, maxRecords, withhold) }
+		add := func(maxDecodedBytes int) error {
+			reader, err := recordbatch.NewRecordReaderAt(batch, decoded, int64(span.Next), maxDecodedBytes)
+			if err != nil {
+				return err
+			}
+			defer reader.Close()
+			return p.addRecords(span, reader, maxRecords, withhold)
+		}
 		switch {
 		case h.IsControl():
-		case h.Codec() == recordbatch.CodecNone:
+		case h.Codec() == recordbatch.CodecNone || decoded != nil: // neither needs memory for decompression
 			err = add(p.maxDecodedBytes)
 		default:
 			err = p.addCompressed(span, h.Codec(), batch, add)
@@ -347,14 +359,9 @@ func (p *page) needMemory(span *queue.Span, size int) error {
 	return errNeedsMemory
 }
 
-func (p *page) addBatch(
-	span *queue.Span, batch []byte, maxDecodedBytes, maxRecords int, withhold func(*recordbatch.Record) bool,
+func (p *page) addRecords(
+	span *queue.Span, reader *recordbatch.RecordReader, maxRecords int, withhold func(*recordbatch.Record) bool,
 ) error {
-	reader, err := recordbatch.NewRecordReader(batch, maxDecodedBytes)
-	if err != nil {
-		return err
-	}
-	defer reader.Close()
 	for reader.Next() && ids.Offset(reader.Record.Offset) < span.End {
 		r, offset := &reader.Record, ids.Offset(reader.Record.Offset)
 		if offset < span.Next {

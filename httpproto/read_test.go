@@ -26,7 +26,7 @@ func TestLargeBatchIsNotDecompressedBeforeItHasMemory(t *testing.T) {
 		s := &Server{opts: Options{MaxDecodedBytes: 100 << 20}, decoders: make(chan struct{}, 1)}
 		for maxBytes, decoded := pageSize(1), false; !decoded; {
 			p, span := s.newPage(t.Context(), nil, maxBytes), queue.Span{End: 1}
-			err := p.addBatches(&span, batch, 1, func(*recordbatch.Record) bool {
+			err := p.addBatches(&span, batch, nil, 1, func(*recordbatch.Record) bool {
 				decoded = true
 				return true
 			})

@@ -46,13 +46,13 @@ func (r *shareReader) Read(spans []queue.Span, maxRecords int) error {
 	for reads := 0; reads < maxShareReads && r.wantsMore(); reads++ {
 		span := &r.spans[0]
 		size := r.shard.AvailableBelow(span.Next, min(span.End, span.Next+ids.Offset(r.left)), r.space.limit-r.space.used)
-		chunks, _, err := r.shard.CommittedNoWait().Read(r.ctx, span.Next, size+minShareReadBytes, true, nil)
+		chunks, decoded, err := r.shard.CommittedNoWait().ReadRecords(r.ctx, span.Next, size+minShareReadBytes)
 		if _, pending := errors.AsType[*broker.DownloadPending](err); pending && reads > 0 {
 			return nil // the next claim waits for the download
 		}
 		for _, c := range chunks {
 			if err == nil {
-				err = r.addBatches(c)
+				err = r.addBatches(c, decoded)
 			}
 			c.Ref.Release()
 		}
@@ -70,7 +70,7 @@ func (r *shareReader) wantsMore() bool {
 	return len(r.spans) > 0 && r.left > 0 && !r.space.full && !r.spans[0].Full()
 }
 
-func (r *shareReader) addBatches(c broker.Chunk) error {
+func (r *shareReader) addBatches(c broker.Chunk, decoded *recordbatch.Decoded) error {
 	keptEnd := -1 // position in c after the last batch that was kept
 	for data := c.Data; len(data) > 0 && r.wantsMore(); {
 		h, batch, rest, err := recordbatch.Next(data)
@@ -94,12 +94,12 @@ func (r *shareReader) addBatches(c broker.Chunk) error {
 			break
 		}
 		spans, left := r.spans, r.left
-		r.addRecords(&h, batch)
+		r.addRecords(&h, batch, decoded)
 		added := left - r.left
 		if added == 0 { // the wanted records are withheld or compacted
 			continue
 		}
-		if rebuilt := rebuildSparse(&h, batch, spans, added); rebuilt != nil {
+		if rebuilt := rebuildSparse(&h, batch, decoded, spans, added); rebuilt != nil {
 			r.keep(broker.Chunk{Data: rebuilt}, -1, 0, len(rebuilt))
 			continue
 		}
@@ -112,7 +112,9 @@ func (r *shareReader) addBatches(c broker.Chunk) error {
 
 // rebuildSparse returns a copy of batch with only the n records that were added to spans from it. It returns nil if the
 // stored batch should be sent. Otherwise each due job or retry would cost the consumer a whole batch.
-func rebuildSparse(h *recordbatch.Header, batch []byte, spans []queue.Span, n int) []byte {
+func rebuildSparse(
+	h *recordbatch.Header, batch []byte, decoded *recordbatch.Decoded, spans []queue.Span, n int,
+) []byte {
 	if n*rebuildRatio > int(h.RecordCount) || len(batch) < minRebuiltBatchBytes {
 		return nil
 	}
@@ -123,6 +125,9 @@ func rebuildSparse(h *recordbatch.Header, batch []byte, spans []queue.Span, n in
 				offsets = append(offsets, int64(record.Offset))
 			}
 		}
+	}
+	if decoded != nil {
+		return decoded.Select(offsets, len(batch)/2)
 	}
 	return recordbatch.Select(batch, offsets, len(batch)/2)
 }
@@ -157,13 +162,13 @@ func (r *shareReader) skipTo(end ids.Offset) {
 }
 
 // addRecords adds the wanted offsets of a batch.
-func (r *shareReader) addRecords(h *recordbatch.Header, batch []byte) {
+func (r *shareReader) addRecords(h *recordbatch.Header, batch []byte, decoded *recordbatch.Decoded) {
 	for ; len(r.spans) > 0 && r.left > 0; r.spans = r.spans[1:] {
 		span := &r.spans[0]
 		if span.Records == nil { // allow for the rest of the last batch
 			span.Records = make([]queue.Record, 0, min(int(span.End-span.Next), r.left+min(span.Extra, int(h.RecordCount))))
 		}
-		r.left -= span.AddBatch(h, batch, r.left+span.Extra)
+		r.left -= span.AddBatch(h, batch, decoded, r.left+span.Extra)
 		if span.Next < span.End {
 			return
 		}

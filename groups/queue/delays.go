@@ -75,8 +75,8 @@ func (s *Span) Full() bool {
 
 // AddBatch adds up to limit records of a batch without their payloads, for a Reader that sends stored batches. s.Next
 // must not be before the batch. The batch is decoded only for a scan, if it may have a delivery time, or if
-// compaction has removed records from it.
-func (s *Span) AddBatch(h *recordbatch.Header, batch []byte, limit int) (added int) {
+// compaction has removed records from it. decoded may be nil; see recordbatch.NewRecordReaderAt.
+func (s *Span) AddBatch(h *recordbatch.Header, batch []byte, decoded *recordbatch.Decoded, limit int) (added int) {
 	end, before := min(ids.Offset(h.NextOffset()), s.End), len(s.Records)
 	if s.Next >= end {
 		// The batch has no offset that the span still needs. Decoding it could move s.Next backwards.
@@ -84,15 +84,17 @@ func (s *Span) AddBatch(h *recordbatch.Header, batch []byte, limit int) (added i
 	}
 	mayBeDelayed := func() bool {
 		// Compression can hide the header's name from a search of the bytes, so a compressed batch must be decoded. A
-		// false match, such as one in a value, costs only the decoding.
-		return h.Codec() != recordbatch.CodecNone || bytes.Contains(batch, []byte(recordbatch.DeliverAtHeader))
+		// false match, such as one in a value, costs only the decoding. Parsing the wanted records of a decoded batch is
+		// cheaper than searching all of it.
+		return decoded != nil || h.Codec() != recordbatch.CodecNone ||
+			bytes.Contains(batch, []byte(recordbatch.DeliverAtHeader))
 	}
 	// An offset without a record must not be claimed, because some clients never acknowledge it.
 	hasGaps := int64(h.RecordCount) < h.NextOffset()-h.BaseOffset
 	// A scan needs the keys. Delivery times matter only in a fresh span; see Withhold.
 	decode := hasGaps || s.withheld.scan || s.withheld.listing != nil || s.fresh && mayBeDelayed()
 	// The consumer decides what happens to the rest of a batch that cannot be decoded, unless its keys are needed.
-	if !decode || s.addDecoded(batch, end, before+limit) != nil {
+	if !decode || s.addDecoded(batch, decoded, end, before+limit) != nil {
 		// A scan gets here only if decoding has failed. Without its key, a job cannot be delivered in order.
 		for ; s.Next < end && len(s.Records) < before+limit; s.Next++ {
 			s.Records = append(s.Records, Record{Offset: s.Next, Undeliverable: s.withheld.scan})
@@ -101,8 +103,8 @@ func (s *Span) AddBatch(h *recordbatch.Header, batch []byte, limit int) (added i
 	return len(s.Records) - before
 }
 
-func (s *Span) addDecoded(batch []byte, end ids.Offset, maxRecords int) error {
-	r, err := recordbatch.NewRecordReader(batch, s.withheld.maxDecodedBytes)
+func (s *Span) addDecoded(batch []byte, decoded *recordbatch.Decoded, end ids.Offset, maxRecords int) error {
+	r, err := recordbatch.NewRecordReaderAt(batch, decoded, int64(s.Next), s.withheld.maxDecodedBytes)
 	if err != nil {
 		return err
 	}

@@ -116,7 +116,7 @@ func FuzzDeliveryTime(f *testing.F) {
 		batch, _ := scheduledBatch(value)
 		h, _ := recordbatch.ParseHeader(batch)
 		s := Span{End: 1, fresh: true, withheld: withholding{nowMs: 10, maxDecodedBytes: 1 << 20}}
-		if added := s.AddBatch(&h, batch, 1); added+len(s.withheld.records) != 1 || s.Next != 1 {
+		if added := s.AddBatch(&h, batch, nil, 1); added+len(s.withheld.records) != 1 || s.Next != 1 {
 			t.Errorf("the record was lost or repeated: %+v", s)
 		}
 	})
@@ -130,7 +130,7 @@ func (batchReader) Discard() {}
 func (b batchReader) Read(spans []Span, maxRecords int) error {
 	h, err := recordbatch.ParseHeader(b)
 	for i := range spans {
-		maxRecords -= spans[i].AddBatch(&h, b, maxRecords)
+		maxRecords -= spans[i].AddBatch(&h, b, nil, maxRecords)
 	}
 	return err
 }
@@ -207,7 +207,7 @@ func TestAddBatchStaysWithinItsSpan(t *testing.T) {
 		}{{1, 3, 2, 3}, {1, 9, 3, 4}, {6, 9, 0, 6}} {
 			s := Span{From: c.from, Next: c.from, End: c.end, fresh: true}
 			s.withheld.maxDecodedBytes = 1 << 20
-			added := s.AddBatch(&header, batch, 9)
+			added := s.AddBatch(&header, batch, nil, 9)
 			h.equal(results(added, s.Next), results(c.added, c.next))
 		}
 	})

@@ -49,7 +49,7 @@ func (m *machine) missingRecords(ctx context.Context, offsets []ids.Offset) (mis
 			if h, batch, _, err = recordbatch.Next(chunks[0].Data); err == nil && !h.IsControl() {
 				span.Next, span.End = max(span.From, ids.Offset(h.BaseOffset)), max(span.End, ids.Offset(h.NextOffset()))
 				span.withheld.maxDecodedBytes = m.s.opts.MaxDecodedBytes
-				span.AddBatch(&h, batch, int(h.RecordCount))
+				span.AddBatch(&h, batch, nil, int(h.RecordCount))
 			}
 		}
 		for _, c := range chunks {

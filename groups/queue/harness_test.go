@@ -61,7 +61,7 @@ func (h *harness) Read(spans []Span, maxRecords int) error {
 				return err
 			}
 			header, batch, _, _ := recordbatch.Next(chunks[0].Data)
-			maxRecords -= s.AddBatch(&header, batch, maxRecords)
+			maxRecords -= s.AddBatch(&header, batch, nil, maxRecords)
 			chunks[0].Ref.Release()
 		}
 	}

@@ -84,6 +84,7 @@ const (
 	EphemeralStreams
 	TailCache
 	SegmentIndexes
+	DecodedBatches
 	NumComponents
 )
 
@@ -121,6 +122,7 @@ var components = [NumComponents]struct {
 	EphemeralStreams:  {"ephemeral_streams", evictable},
 	TailCache:         {"tail_cache", evictable},
 	SegmentIndexes:    {"segment_indexes", evictable},
+	DecodedBatches:    {"decoded_batches", evictable},
 }
 
 // String returns the component's metric label.

@@ -14,7 +14,7 @@ const (
 )
 
 func TestComponentsBorrowOnIdleNode(t *testing.T) {
-	want := [numShares]int64{connections: 16, requests: 16, responses: 16, state: 23, metadata: 10, evictable: 59}
+	want := [numShares]int64{connections: 16, requests: 16, responses: 16, state: 23, metadata: 10, evictable: 58}
 	for c := range NumComponents {
 		least := want[components[c].share]
 		if c == RecordIDs {

@@ -28,6 +28,7 @@ type RecordReader struct {
 	src            io.Reader // nil if the batch is uncompressed
 	release        func()    // returns src to its pool
 	buf            []byte
+	decoded        *Decoded // holds buf, if the reader has one
 	pooled         *scratch // holds buf, unless the records are uncompressed
 	pos            int      // position of the next record in buf
 	remainingBytes int      // remainder of the decompression limit
@@ -174,7 +175,7 @@ func (r *RecordReader) Close() {
 		<-largeReader
 		r.large = false
 	}
-	r.buf, r.src, r.pos, r.eof = nil, nil, 0, true
+	r.buf, r.src, r.decoded, r.pos, r.eof = nil, nil, nil, 0, true
 }
 
 // bufferRecord decompresses until buf contains the entire record at pos, or the input ends.

@@ -14,13 +14,26 @@ func Select(batch []byte, offsets []int64, maxBytes int) []byte {
 	if err != nil {
 		return nil
 	}
+	return selectRecords(r, offsets, maxBytes)
+}
+
+// Select is like the function Select, but parses only the records near the wanted ones.
+func (d *Decoded) Select(offsets []int64, maxBytes int) []byte {
+	return selectRecords(d.newReader(), offsets, maxBytes)
+}
+
+func selectRecords(r *RecordReader, offsets []int64, maxBytes int) []byte {
 	defer r.Close()
 	kept := getScratch()
 	defer putScratch(kept)
 	h := r.h
 	h.RecordCount = 0
 	h.Attributes &^= codecMask
-	for len(offsets) > 0 && r.Next() {
+	for len(offsets) > 0 {
+		r.SkipTo(offsets[0])
+		if !r.Next() {
+			break
+		}
 		for len(offsets) > 0 && offsets[0] < r.Record.Offset { // removed by compaction
 			offsets = offsets[1:]
 		}
