@@ -227,9 +227,14 @@ func (s *Server) claim(ctx context.Context, req *request, t *metadata.Topic) (re
 	for i, missing := 0, min(op.Limit, maxClaimedJobs); i < len(op.Partitions) && missing > 0 && p.needBytes == 0; i++ {
 		c := claimed{partition: op.Partitions[i]}
 		q, shard, err := s.openQueue(req, t, c.partition)
+		if err == nil && res.Duration == 0 { // it is the same for all partitions
+			res.Duration = min(cmp.Or(op.Duration, q.Settings().Visibility), s.opts.Queues.MaxVisibility())
+		}
+		if err == nil && q.Idle() {
+			continue
+		}
 		if err == nil {
 			p.shard, p.readBytes = shard, 0
-			res.Duration = min(cmp.Or(op.Duration, q.Settings().Visibility), s.opts.Queues.MaxVisibility())
 			c.poller, err = q.NewPoller(ctx, queue.PollRequest{
 				Reader: p, Visibility: op.Duration, Consumer: req.consumer(), Worker: req.Principal + "/" + op.Worker,
 				WorkerName: op.Worker, WantNonce: true,
@@ -266,11 +271,14 @@ func (s *Server) awaitJob(ctx context.Context, req *request, t *metadata.Topic) 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var polls errgroup.Group
-	for _, partition := range req.Operation.Partitions {
-		polls.Go(func() error {
-			q, _, err := s.openQueue(req, t, partition)
+	for partitions := range slices.Chunk(req.Operation.Partitions, queue.MaxAwaitedQueues) {
+		polls.Go(func() (err error) {
+			queues := make([]queue.Queue, len(partitions))
+			for i := 0; i < len(partitions) && err == nil; i++ {
+				queues[i], _, err = s.openQueue(req, t, partitions[i])
+			}
 			if err == nil {
-				_, err = q.Poll(ctx, queue.PollRequest{WaitOnly: true, Wait: leaderWait, Consumer: req.consumer()})
+				err = queue.AwaitJob(ctx, queues, queue.PollRequest{Wait: leaderWait, Consumer: req.consumer()})
 			}
 			if ctx.Err() != nil {
 				err = nil // another partition has ended the wait

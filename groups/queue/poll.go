@@ -70,21 +70,18 @@ var errSuperseded = errors.New("queue: the consumer has a newer connection")
 // and due jobs, then new records. The result is empty if none arrives before req.Wait passes or ctx ends. It
 // fails with ErrDeleted if the group was retired.
 func (q Queue) Poll(ctx context.Context, req PollRequest) ([]Record, error) {
+	if req.WaitOnly {
+		return nil, AwaitJob(ctx, []Queue{q}, req)
+	}
 	p, err := q.NewPoller(ctx, req)
 	if err != nil {
 		return nil, err
 	}
 	waitCtx, cancel := context.WithTimeout(ctx, min(req.Wait, q.s.opts.MaxWait))
 	defer cancel()
-	// Any other poll for no records only creates the group.
-	for req.MaxRecords > 0 || req.WaitOnly {
-		var records []Record
-		if req.WaitOnly {
-			p.startRound()
-			err = p.do(ctx, func() error { return p.makePlan(1) })
-		} else {
-			records, err = p.Claim(ctx, req.MaxRecords)
-		}
+	// A poll for no records only creates the group.
+	for req.MaxRecords > 0 {
+		records, err := p.Claim(ctx, req.MaxRecords)
 		switch {
 		case len(records) > 0:
 			// If a job crashed the node before its attempt was committed, it would never become a dead letter.
@@ -92,15 +89,11 @@ func (q Queue) Poll(ctx context.Context, req PollRequest) ([]Record, error) {
 				return nil, err
 			}
 			return records, nil
-		case errors.Is(err, ErrNoGroup) || errors.Is(err, errSuperseded) || ctx.Err() != nil:
-			// The group was deleted or reloaded, or the consumer has gone. Neither is a failure of the poll.
+		case endsPoll(ctx, err):
 			return nil, nil
 		case err != nil:
 			return nil, err
-		case req.WaitOnly && len(p.plan.spans) > 0:
-			// There are records to read, although another poll may find that they are delayed or blocked.
-			return nil, nil
-		case p.plan.downloaded != nil && !req.WaitOnly:
+		case p.plan.downloaded != nil:
 			// A job is ready, so even a poll that does not wait must not come back empty.
 			if !Wait(ctx, p) {
 				return nil, nil
@@ -330,7 +323,11 @@ func wait(ctx context.Context, pollers []*Poller) bool {
 			return err == nil
 		}
 		registered++
-		cases = append(cases, receive(p.plan.changed), receive(p.plan.unblocked), receive(p.plan.downloaded))
+		for _, event := range []<-chan struct{}{p.plan.changed, p.plan.unblocked, p.plan.downloaded} {
+			if event != nil { // most are nil, and each case costs time
+				cases = append(cases, receive(event))
+			}
+		}
 	}
 	// No event occurs when a job becomes due. Its time is on the cluster's clock, which may differ from this node's.
 	if dueMs != never {
