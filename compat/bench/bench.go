@@ -76,6 +76,7 @@ var benchmarks = []benchmark{
 	{"native-durable", (*bench).nativeDurablePublish, false},
 	{"cache", (*bench).keyValueCache, false},
 	{"http", (*bench).httpAPI, false},
+	{"jobs", (*bench).jobLayouts, false},
 	{"ids", (*bench).recordIDs, false},
 	{"schedules", (*bench).schedules, false},
 	{"http-json", (*bench).jsonOverHTTP, false},
