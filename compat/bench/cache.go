@@ -44,6 +44,10 @@ func (b *bench) keyValueCache(ctx context.Context) {
 	tcp("callers-50", 50, " Felix's client combines concurrent calls on one connection. go-redis uses a connection for "+
 		"each caller, or combines the calls when pipelined.", redisTLSVariant, pipelinedVariant)
 	tcp("pipelined", 800, " Both clients combine concurrent calls.", pipelinedVariant)
+	b.largeValues(ctx)
+	b.keyMemory(ctx, "16B", 16, 0)
+	b.keyMemory(ctx, "16B-ttl", 16, time.Hour)
+	b.keyMemory(ctx, "256B", 256, 0)
 }
 
 // cacheCalls runs a scenario in which each caller alternates between put and get. It returns nil if it is not selected.
@@ -139,6 +143,8 @@ func (d *deployment) connectRedis(ctx context.Context, srv *server.Server, caFil
 		}
 	}
 	d.get = func(ctx context.Context, key string) error { return commands.Get(ctx, key).Err() }
-	d.put = func(ctx context.Context, key string) error { return commands.Set(ctx, key, payload, 0).Err() }
+	d.set = func(ctx context.Context, key string, value []byte, ttl time.Duration) error {
+		return commands.Set(ctx, key, value, ttl).Err()
+	}
 	return nil
 }

@@ -18,10 +18,10 @@ import (
 
 // deployment is a running server or cluster with a connected client. Operations that it does not support are nil.
 type deployment struct {
-	variant  variant
-	pids     []int
-	get, put operation
-	putEmpty operation
+	variant variant
+	pids    []int
+	get     operation
+	set     func(ctx context.Context, key string, value []byte, ttl time.Duration) error
 
 	felix   server.Server // the first Felix node
 	cluster *cluster      // nil unless Felix is replicated
@@ -32,6 +32,10 @@ type operation func(ctx context.Context, key string) error
 
 // payload is the value of every cache entry and job.
 var payload = make([]byte, 256)
+
+func (d *deployment) put(ctx context.Context, key string) error { return d.set(ctx, key, payload, 0) }
+
+func (d *deployment) putEmpty(ctx context.Context, key string) error { return d.set(ctx, key, nil, 0) }
 
 // deploymentTrials returns a setUp function whose trials each call run on the same deployment. prepare may be nil.
 func (b *bench) deploymentTrials(
@@ -57,6 +61,13 @@ func (b *bench) deploy(ctx context.Context, v variant, nodes int) (*deployment, 
 	d := &deployment{variant: v}
 	if nodes > 1 {
 		return d, b.deployFelixCluster(ctx, d)
+	}
+	if v.Kind == server.Floor {
+		srv, err := b.start(ctx, v.Config)
+		if err == nil {
+			d.pids, d.felix = []int{srv.PID()}, server.Server{HTTP: srv.Metrics, Metrics: srv.Metrics}
+		}
+		return d, err
 	}
 	if v.http {
 		v.Env = append(slices.Clone(v.Env), "FELIX_HTTP_LISTEN=127.0.0.1:0")
@@ -125,8 +136,7 @@ func (d *deployment) connectFelix(ctx context.Context) error {
 	}
 	kv := c.Cache(streamName)
 	d.get = func(ctx context.Context, key string) error { return errorOf(kv.Get(ctx, key)) }
-	d.put = func(ctx context.Context, key string) error { return kv.Put(ctx, key, payload, 0) }
-	d.putEmpty = func(ctx context.Context, key string) error { return kv.Put(ctx, key, nil, 0) }
+	d.set = kv.Put
 	return nil
 }
 

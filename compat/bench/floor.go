@@ -31,8 +31,8 @@ func (b *bench) setUpFloor(ctx context.Context, spec load.Spec) (trial, error) {
 	}, err
 }
 
-// serveFloor runs the floor server on addr, and serves its CPU profile on profileAddr.
-func serveFloor(ctx context.Context, dir, addr, profileAddr string) error {
+// serveFloor runs the floor server on addr, and serves its CPU profile and a constant cache value on httpAddr.
+func serveFloor(ctx context.Context, dir, addr, httpAddr string) error {
 	file, err := os.Create(filepath.Join(dir, "requests"))
 	if err != nil {
 		return err
@@ -42,7 +42,13 @@ func serveFloor(ctx context.Context, dir, addr, profileAddr string) error {
 		return errors.Join(err, file.Close())
 	}
 	closeAfter(ctx, l)
-	profiles := http.Server{Addr: profileAddr, Handler: http.HandlerFunc(pprof.Profile), ReadHeaderTimeout: time.Second}
-	go func() { _ = profiles.ListenAndServe() }() // a failure shows when a profile is requested
+	mux := http.NewServeMux()
+	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
+	mux.HandleFunc("/caches/", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/octet-stream")
+		_, _ = w.Write(payload) // the client reports a failure
+	})
+	web := http.Server{Addr: httpAddr, Handler: mux, ReadHeaderTimeout: time.Second}
+	go func() { _ = web.ListenAndServe() }() // a failure shows at the first request
 	return errors.Join(floor.Serve(l, file), file.Close())
 }

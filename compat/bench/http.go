@@ -31,6 +31,7 @@ var (
 // httpAPI compares the HTTP API with the native protocol, with one operation in each request.
 func (b *bench) httpAPI(ctx context.Context) {
 	b.compareWithNative(ctx, "cache-read", "reads a value from a cache", cacheReads)
+	b.compareWithBareServer(ctx)
 	b.compareWithNative(ctx, "produce", "writes a record and waits for its acknowledgement", singleRecords)
 	b.compareWithNative(ctx, "job", "claims a job and acknowledges it, in two requests", singleJobs)
 }
@@ -68,6 +69,35 @@ func (b *bench) compareWithNative(ctx context.Context, name, text string, prepar
 	}
 }
 
+// compareWithBareServer shows how much of the cost of a cache read is in net/http and the kernel.
+func (b *bench) compareWithBareServer(ctx context.Context) {
+	s := b.newScenario("http", "cache-read-floor", "Each of 50 callers reads a value of 256 B, on its own connection and "+
+		"without TLS or credentials. The floor is a net/http server that returns a constant.",
+		"call/s", "server µs/call", report.ClientShare)
+	fill := func(ctx context.Context, d *deployment) error {
+		if d.set == nil {
+			return nil
+		}
+		return forEachKey(ctx, httpCallers, httpKeys, d.put)
+	}
+	run := func(ctx context.Context, d *deployment, window time.Duration, f report.Figures) error {
+		return d.meter(f, "call", func() (int64, error) {
+			h, err := closedLoop(ctx, httpCallers, httpKeys, d.getOverHTTP, during(window))
+			return h.Count(), err
+		})
+	}
+	b.compare(ctx, s, comparison{
+		variants: []variant{floorVariant, httpVariant}, cost: "server µs/call", setUp: b.deploymentTrials(1, fill, run),
+	})
+	if s != nil {
+		s.Compare(httpVariant.name, floorVariant.name, report.Lower("CPU per call", "server µs/call"))
+	}
+}
+
+func (d *deployment) getOverHTTP(ctx context.Context, key string) error {
+	return d.sendHTTP(ctx, "GET /caches/"+streamName+"/keys/"+key, nil)
+}
+
 func (d *deployment) sendHTTP(ctx context.Context, request string, body []byte) error {
 	_, _, err := harness.HTTPAPI{d.felix.HTTP}.Do(ctx, request, nil, body)
 	return err
@@ -77,9 +107,7 @@ func cacheReads(ctx context.Context, d *deployment, _ *client.Client) (operation
 	if err := forEachKey(ctx, httpCallers, httpKeys, d.put); err != nil || !d.variant.http {
 		return d.get, err
 	}
-	return func(ctx context.Context, key string) error {
-		return d.sendHTTP(ctx, "GET /caches/"+streamName+"/keys/"+key, nil)
-	}, nil
+	return d.getOverHTTP, nil
 }
 
 func singleRecords(_ context.Context, d *deployment, c *client.Client) (operation, error) {
