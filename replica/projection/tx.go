@@ -2,6 +2,7 @@ package projection
 
 import (
 	"iter"
+	"slices"
 	"sync"
 	"time"
 
@@ -46,8 +47,9 @@ type Tx struct {
 // batch is a group of records that are appended together. A batch without records is a read barrier.
 type batch struct {
 	records          []Record
-	data             []byte // backs the keys and values
-	bytes            int    // charged to Tx.memory
+	data             []byte  // backs the keys and values
+	large            *[]byte // backs one large value instead; may be nil
+	bytes            int     // charged to Tx.memory
 	charges          []charge
 	deadline         time.Time
 	hooks            []func(*Tx, error)
@@ -76,13 +78,19 @@ func (tx *Tx) release(b *batch) {
 
 func (b *batch) isBarrier() bool { return len(b.records) == 0 }
 
-// clone copies p into the batch, preserving the difference between nil and empty.
-func (b *batch) clone(p []byte) []byte {
-	if p == nil {
+// clone copies the concatenation of head and tail into the batch. It returns nil if head is nil.
+func (b *batch) clone(head, tail []byte) []byte {
+	if head == nil {
 		return nil
 	}
-	b.data = append(b.data, p...)
-	return b.data[len(b.data)-len(p) : len(b.data) : len(b.data)]
+	to := &b.data
+	if size := len(head) + len(tail); size > maxSpareBytes/2 && b.large == nil {
+		b.large = getLargeBuffer(size)
+		to = b.large
+	}
+	start := len(*to)
+	*to = append(append(*to, head...), tail...)
+	return slices.Clip((*to)[start:])
 }
 
 // call is a deferred function, or a reply and its result.
@@ -132,7 +140,10 @@ func (tx *Tx) Admit(owner budget.Owner, bytes int64) error {
 }
 
 // Put queues a copy of a record and returns the offset it will have if it is committed. A nil value is a tombstone.
-func (tx *Tx) Put(key, value []byte) ids.Offset {
+func (tx *Tx) Put(key, value []byte) ids.Offset { return tx.PutParts(key, value, nil) }
+
+// PutParts is like Put for a value that consists of head and tail. If head is nil, tail must be empty.
+func (tx *Tx) PutParts(key, head, tail []byte) ids.Offset {
 	b := tx.current
 	if b == nil {
 		// Only a request's first record chooses a batch, so that all its records commit together. It does not join a
@@ -144,9 +155,9 @@ func (tx *Tx) Put(key, value []byte) ids.Offset {
 		tx.current = b
 	}
 	b.records = append(b.records, Record{
-		Offset: tx.next, Timestamp: tx.Now().UnixMilli(), Key: b.clone(key), Value: b.clone(value),
+		Offset: tx.next, Timestamp: tx.Now().UnixMilli(), Key: b.clone(key, nil), Value: b.clone(head, tail),
 	})
-	size := len(key) + len(value) + recordOverhead
+	size := len(key) + len(head) + len(tail) + recordOverhead
 	b.bytes += size
 	tx.memory.Charge(int64(size))
 	if c := tx.admitted; c.account != nil {
@@ -160,6 +171,9 @@ func (tx *Tx) Put(key, value []byte) ids.Offset {
 // Split allows the following records to go into another batch. Bulk work such as expiry calls it between independent
 // changes to keep batches near Options.BatchBytes.
 func (tx *Tx) Split() { tx.current = nil }
+
+// BatchFull reports whether the batch that the current request writes to has reached Options.BatchBytes.
+func (tx *Tx) BatchFull() bool { return tx.current != nil && tx.current.bytes >= tx.batchBytes }
 
 // Pending returns the latest record for key that has been Put but not applied.
 func (tx *Tx) Pending(key []byte) (Record, bool) {

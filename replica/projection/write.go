@@ -3,6 +3,7 @@ package projection
 import (
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/log"
@@ -16,9 +17,31 @@ const (
 	MaxInFlight = 4
 	// inlineSteps limits how long a caller runs the write loop for other requests before a goroutine takes over.
 	inlineSteps = 8
-	// maxSpareBytes is the size of the largest buffer that is kept for reuse.
+	// maxSpareBytes is the size of the largest buffer that a session or a spare batch keeps for reuse.
 	maxSpareBytes = 64 << 10
+	// maxLargeBufferBytes is the size of the largest buffer in largeBuffers.
+	maxLargeBufferBytes = 1 << 20
 )
+
+// largeBuffers holds buffers for large values and batches. Allocating them would cost more than the rest of the write.
+var largeBuffers sync.Pool
+
+// getLargeBuffer returns an empty buffer with a capacity of at least size bytes, and less than twice as many.
+func getLargeBuffer(size int) *[]byte {
+	b, _ := largeBuffers.Get().(*[]byte)
+	if b == nil || cap(*b) < size || cap(*b) >= 2*size {
+		return new(slices.Grow([]byte(nil), size))
+	}
+	*b = (*b)[:0]
+	return b
+}
+
+// putLargeBuffer accepts nil.
+func putLargeBuffer(b *[]byte) {
+	if b != nil && cap(*b) <= maxLargeBufferBytes {
+		largeBuffers.Put(b)
+	}
+}
 
 // headState tracks the progress of the wait for the oldest pending batch to be committed or confirmed.
 type headState uint8
@@ -115,7 +138,7 @@ func (r *Runtime[M]) sendLocked(s *session[M]) {
 	// The append does I/O, so it runs without the lock. Appends stay in order because only one write loop runs.
 	r.appending.Add(1)
 	r.unlock(s)
-	err := s.append(b.records, b.transactionState)
+	err := s.append(b.records, b.bytes, b.transactionState)
 	r.appending.Done()
 	r.mu.Lock()
 	if err == nil || s != r.session { // an unloaded session has already failed its batches
@@ -144,10 +167,15 @@ func (r *Runtime[M]) sendLocked(s *session[M]) {
 	}
 }
 
-// append encodes and appends records, on condition that they get the offsets that Put returned.
-func (s *session[M]) append(records []Record, transactionState bool) error {
+// append encodes and appends records, on condition that they get the offsets that Put returned. size is batch.bytes.
+func (s *session[M]) append(records []Record, size int, transactionState bool) error {
+	buffer := &s.encoded
+	if size > maxSpareBytes {
+		buffer = getLargeBuffer(size + recordbatch.HeaderSize)
+		defer putLargeBuffer(buffer)
+	}
 	var builder recordbatch.Builder
-	builder.Reset(s.encoded[:0], recordbatch.BuilderOptions{TransactionState: transactionState})
+	builder.Reset((*buffer)[:0], recordbatch.BuilderOptions{TransactionState: transactionState})
 	for i := range records {
 		builder.Append(records[i].Timestamp, records[i].Key, records[i].Value)
 	}
@@ -156,7 +184,7 @@ func (s *session[M]) append(records []Record, transactionState bool) error {
 		return errcode.Newf(errcode.RecordListTooLarge, "build batch: %w", err)
 	}
 	if cap(encoded) <= maxSpareBytes {
-		s.encoded = encoded
+		*buffer = encoded
 	}
 	h, err := recordbatch.ParseHeader(encoded)
 	if err != nil {
@@ -222,7 +250,11 @@ func (r *Runtime[M]) finishHeadLocked(s *session[M]) {
 	s.batches, s.sent, s.headState = slices.Delete(s.batches, 0, 1), s.sent-1, headIdle
 	s.release(b)
 	s.complete(b, err)
+	putLargeBuffer(b.large)
 	if b.bytes <= maxSpareBytes {
+		if b.large != nil {
+			clear(b.records) // they would keep the buffer alive
+		}
 		*b = batch{records: b.records[:0], data: b.data[:0], replies: b.replies, charges: b.charges}
 		spareBatches.Put(b)
 	}
