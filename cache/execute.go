@@ -163,7 +163,7 @@ func (e *execution) step(r *Request, key []byte, op operation, res *Result) (hel
 			res.Counter = int64(binary.BigEndian.Uint64(it.value()))
 		}
 		if op.returnsValue {
-			e.resultBytes += int(it.size)
+			e.resultBytes += it.size()
 			if res.Value, err = e.loader.valueOf(it); err != nil {
 				return false, err
 			}
@@ -222,8 +222,8 @@ func (e *execution) change(effect effect, r *Request, key []byte, it *item, res 
 		return nil
 	case effect == setsExpiry:
 		w.value, err = e.loader.valueOf(it)
-		e.rewriteBytes += int(it.size)
-		e.writeBytes += int(it.size) - len(w.value) // the size limit applies before the value is loaded
+		e.rewriteBytes += it.size()
+		e.writeBytes += it.size() - len(w.value) // the size limit applies before the value is loaded
 	}
 	if effect == deletes {
 		res.Exists, res.Version, res.TTL = false, 0, 0
@@ -248,10 +248,12 @@ func (e *execution) commit() error {
 		return err
 	}
 	for _, w := range e.writes {
-		if w.value != nil {
-			w.value = appendValue(e.m.valueBuffer[:0], w.value, w.expires, e.m.lastBase())
+		if w.value == nil {
+			e.tx.Put(w.key, nil)
+			continue
 		}
-		e.tx.Put(w.key, w.value)
+		head := appendValue(make([]byte, 0, expiryBytes+baseBytes), nil, w.expires, e.m.lastBase())
+		e.tx.PutParts(w.key, head, w.value)
 	}
 	return nil
 }

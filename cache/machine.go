@@ -10,7 +10,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
@@ -31,26 +30,24 @@ type machine struct {
 	term     *replica.Term // nil in a standby
 	bases    []versionBase // ascending; the last one applies to new records
 	items    *index
-	expiries deadline.Queue[item]
+	expiries expiryQueue
 	nextPass time.Time // earliest time of the next expiry pass
 	// After a full pass, the next one waits until the records below passEnd are applied, but not beyond retryAt.
 	passEnd ids.Offset
 	retryAt time.Time
 
 	accounts
-	indexBytes, valueBytes int64         // charged to accounts
-	sizeBytes              int64         // of the keys and values
-	largestValue           *atomic.Int64 // among all records applied so far
+	used         usage
+	largestValue *atomic.Int64 // among all records applied so far
 
 	// Open watches by key, including the key space. Prefix watches are under the empty key.
 	watches   map[string]map[*Watch]struct{}
 	encodings *encodings // nil without watches
 
-	clock uint64 // see touch
+	clock uint32 // see touch
 
 	// Scratch space, which saves allocations for small requests.
 	keyBuffer   [128]byte
-	valueBuffer [512]byte
 	writeBuffer [1]record
 	burstLoader valueLoader
 }
@@ -89,30 +86,36 @@ func (s *Store) newMachine(r *projection.Runtime[*machine], t *metadata.Topic, t
 	return m, nil
 }
 
-// charge accounts for adding (sign 1) or removing (sign -1) an item.
-func (m *machine) charge(it *item, sign int64) {
-	index, value := sign*it.indexBytes(), sign*int64(len(it.value()))
-	m.indexBytes += index
-	m.valueBytes += value
-	m.sizeBytes += sign * int64(it.keySize+it.size)
-	m.add(index, value, sign)
+// usage is the memory and the size of some entries.
+type usage struct {
+	keys                   int64
+	indexBytes, valueBytes int64 // charged to accounts
+	sizeBytes              int64 // of the keys and values
 }
 
-func (a *accounts) add(indexBytes, valueBytes, keys int64) {
-	a.index.Charge(indexBytes)
-	a.values.Charge(valueBytes)
-	a.keys.Add(float64(keys))
+// add adds (sign 1) or subtracts (sign -1) an item, which may be nil.
+func (u *usage) add(it *item, sign int64) {
+	if it != nil {
+		u.keys += sign
+		u.indexBytes += sign * it.indexBytes()
+		u.valueBytes += sign * int64(len(it.value()))
+		u.sizeBytes += sign * int64(len(it.key())+it.size())
+	}
 }
 
-// chargeAll is like charge for all items.
-func (m *machine) chargeAll(sign int64) {
-	m.add(sign*m.indexBytes, sign*m.valueBytes, sign*int64(m.items.Len()))
+// charge accounts for a change of usage. Replacing a value by one of the same size updates no shared counter.
+func (a *accounts) charge(from, to usage) {
+	a.index.Charge(to.indexBytes - from.indexBytes)
+	a.values.Charge(to.valueBytes - from.valueBytes)
+	if to.keys != from.keys {
+		a.keys.Add(float64(to.keys - from.keys))
+	}
 }
 
 func (m *machine) moveTo(to accounts) {
-	m.chargeAll(-1)
+	m.charge(m.used, usage{})
 	m.accounts = to
-	m.chargeAll(1)
+	m.charge(usage{}, m.used)
 }
 
 // valueCapacity returns how many more bytes of values a durable shard may keep in memory.
@@ -167,15 +170,17 @@ func (m *machine) Apply(_ *projection.Tx, r *projection.Record) error {
 
 // account updates the expiry queue and the budgets after a change to the index. Either item may be nil.
 func (m *machine) account(added, removed *item) {
-	if removed != nil {
-		if m.charge(removed, -1); removed.expiry != nil {
-			m.expiries.Remove(&removed.expiry.timer)
-		}
+	before := m.used
+	m.used.add(removed, -1)
+	m.used.add(added, 1)
+	m.charge(before, m.used)
+	if removed != nil && removed.has(expiresFlag) {
+		m.expiries.remove(removed)
 	}
 	if added != nil {
 		m.touch(added)
-		if m.charge(added, 1); added.expiry != nil {
-			m.expiries.Set(added, &added.expiry.timer, time.UnixMilli(added.expiry.at))
+		if added.has(expiresFlag) {
+			m.expiries.add(added)
 		}
 	}
 }
@@ -186,7 +191,7 @@ func (m *machine) checkQuota(key, value []byte) error {
 	if quotas == nil || !quotas.CacheFull(id) {
 		return nil
 	}
-	if old := m.items.find(key); old != nil && len(value) <= int(old.size) {
+	if old := m.items.find(key); old != nil && len(value) <= old.size() {
 		return nil
 	}
 	return quotas.CheckCache(id)
@@ -197,7 +202,7 @@ func (m *machine) remove(it *item) {
 	m.account(nil, it)
 }
 
-// touch marks it as the most recently used entry.
+// touch marks it as the most recently used entry. The clock wraps around, so compare ages and not times.
 func (m *machine) touch(it *item) {
 	m.clock++
 	it.usedAt = m.clock
@@ -209,7 +214,8 @@ func (m *machine) evict(n int64) {
 	for n > 0 && m.items.Len() > 0 {
 		var it *item
 		for range evictionSamples {
-			if sample, _ := m.items.GetAt(rand.IntN(m.items.Len())); it == nil || sample.usedAt < it.usedAt {
+			sample, _ := m.items.GetAt(rand.IntN(m.items.Len()))
+			if it == nil || m.clock-sample.usedAt > m.clock-it.usedAt {
 				it = sample
 			}
 		}
@@ -237,8 +243,11 @@ func (t Table) historyID() uint64 {
 
 // Deadline implements projection.Machine.
 func (m *machine) Deadline() time.Time {
-	next := m.expiries.Next()
-	if !next.IsZero() && next.Before(m.nextPass) {
+	if len(m.expiries) == 0 {
+		return time.Time{}
+	}
+	next := time.UnixMilli(m.expiries[0].dueMs)
+	if next.Before(m.nextPass) {
 		return m.nextPass
 	}
 	return next
@@ -253,12 +262,12 @@ func (m *machine) Tick(tx *projection.Tx) {
 	m.retryAt = tx.Now().Add(expiryRetry)
 	m.passEnd = 0
 	for range maxExpiriesPerPass {
-		it := m.expiries.PopExpired(tx.Now())
+		it := m.expiries.firstDue(tx.Now().UnixMilli())
 		if it == nil {
 			return
 		}
 		// The entry stays queued until a write to its key is applied, in case that write is rejected.
-		m.expiries.Set(it, &it.expiry.timer, m.retryAt)
+		m.expiries.postpone(it, m.retryAt.UnixMilli())
 		if _, pending := tx.Pending(it.key()); pending {
 			continue
 		}
@@ -297,6 +306,6 @@ func (m *machine) Resume(term *replica.Term) {
 
 // Stop implements projection.Machine.
 func (m *machine) Stop(tx *projection.Tx, cause error) {
-	m.chargeAll(-1)
+	m.charge(m.used, usage{})
 	m.Suspend(tx, cause)
 }

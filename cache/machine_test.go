@@ -109,11 +109,11 @@ func TestEntriesTakeTheDocumentedMemory(t *testing.T) {
 		put     Request
 		want    int64
 	}{
-		"key":                   {true, Request{}, 80},
-		"TTL":                   {true, Request{TTL: time.Hour}, 80 + 88},
-		"value of 4 KiB":        {true, Request{Value: make([]byte, 4096)}, 80 + 4096},
-		"larger value":          {true, Request{Value: make([]byte, 4097)}, 80},
-		"large value in memory": {false, Request{Value: make([]byte, 4097)}, 80 + 4097},
+		"key":                   {true, Request{}, 64},
+		"TTL":                   {true, Request{TTL: time.Hour}, 64 + 32},
+		"value of 4 KiB":        {true, Request{Value: make([]byte, 4096)}, 64 + 4096},
+		"larger value":          {true, Request{Value: make([]byte, 4097)}, 64},
+		"large value in memory": {false, Request{Value: make([]byte, 4097)}, 64 + 4097},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			table := newTable(t, projectiontest.NewLog(), c.durable, 1<<20)

@@ -123,7 +123,7 @@ func (s *Store) Table(id ids.ShardID, durable bool) (Table, error) {
 // SizeBytes returns the size of a shard's keys and values, or 0 if it is not loaded.
 func (s *Store) SizeBytes(id ids.ShardID) (size int64) {
 	_ = s.shards.Do(id, func(m *machine, _ *projection.Tx) error {
-		size = m.sizeBytes
+		size = m.used.sizeBytes
 		return nil
 	})
 	return size
