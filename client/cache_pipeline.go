@@ -19,7 +19,7 @@ const (
 	cacheLanes = 32
 	// laneBurst is the number of similar calls that share a lane before another is used. The server executes the
 	// requests that arrive together as one batch.
-	laneBurst = 64
+	laneBurst = 128
 	// pipelineDepth limits the requests that await a response on one stream.
 	pipelineDepth = 256
 	// pipelineWriteBytes is the size at which a write takes no further requests.

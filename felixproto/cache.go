@@ -81,7 +81,9 @@ func (st *stream) handleCacheCall(ctx context.Context, c *cacheCall) {
 	}
 	if c.Done {
 		st.send(st.appendCacheResponse(make([]byte, 0, c.responseBytes()), c))
+		return
 	}
+	c.detach()
 	for !c.Done {
 		c.MaxBytes = c.Result.NeedBytes
 		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// maxCacheBurst limits the cache requests that one stream executes together.
-	maxCacheBurst = 64
+	// maxCacheBurst limits the cache requests that one stream executes together. It is within route.MaxBatch.
+	maxCacheBurst = 128
 	// cacheBurstBytes is the size of the read buffer and of the writes of a stream that pipelines cache requests.
 	cacheBurstBytes = 32 << 10
 )
@@ -84,7 +84,8 @@ func (st *stream) readCacheBurst(b *cacheBurst) {
 	for len(b.calls) < maxCacheBurst {
 		h, payload, ok := st.frames.peek(st.c.s.opts.MaxFrame)
 		if ok && b.calls[0].binary && h.Flags == wire.FlagRecords {
-			b.calls = append(b.calls, st.sess.parseCacheFrame(payload))
+			b.calls = append(b.calls, cacheCall{})
+			st.sess.parseCacheFrame(&b.calls[len(b.calls)-1], payload)
 			st.frames.skip(payload)
 			continue
 		}

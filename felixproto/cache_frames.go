@@ -14,23 +14,22 @@ func (st *stream) handleCacheFrame(ctx context.Context, payload []byte) error {
 	if st.out == nil || !st.features.Has(wire.FeatureCacheFrames) {
 		return errFrameType
 	}
-	// The calls alias the read buffer. A small one is unchanged until they are done, because only this goroutine reads.
-	// A large one holds only this frame, and respondLarge may release it before the call is executed again.
-	if st.frames.isLarge() {
-		payload = bytes.Clone(payload)
-	}
-	first := st.sess.parseCacheFrame(payload)
+	// The calls alias the read buffer. It is unchanged until they are done, because only this goroutine reads. The one
+	// exception is respondLarge; see cacheCall.detach.
+	var first cacheCall
+	st.sess.parseCacheFrame(&first, payload)
 	st.handleCacheCalls(ctx, &first)
 	return nil
 }
 
-// parseCacheFrame returns a call whose values alias payload. It has already failed if the payload is malformed.
-func (sess *session) parseCacheFrame(payload []byte) cacheCall {
+// parseCacheFrame sets the zero c to a call whose values alias payload. If that is malformed, the call has failed.
+func (sess *session) parseCacheFrame(c *cacheCall, payload []byte) {
 	scope := &sess.lastCache
-	m, c := wire.CacheCall{Namespace: scope.Namespace, Cache: scope.Cache}, cacheCall{binary: true}
+	m := wire.CacheCall{Namespace: scope.Namespace, Cache: scope.Cache}
+	c.binary = true
 	if err := m.Parse(payload); err != nil {
 		c.Done, c.Err = true, invalidRequest("malformed cache call: "+err.Error())
-		return c
+		return
 	}
 	c.tenant, c.Namespace, c.Name = sess.identity.Tenant, m.Namespace, m.Cache
 	setRequest(&c.Request, &m.CacheStep)
@@ -41,7 +40,15 @@ func (sess *session) parseCacheFrame(payload []byte) cacheCall {
 			setRequest(&c.Steps[i], &m.Steps[i])
 		}
 	}
-	return c
+}
+
+// detach copies the values of c out of the read buffer. A large buffer holds only one frame, and respondLarge releases
+// it before the call is executed again.
+func (c *cacheCall) detach() {
+	c.Value = bytes.Clone(c.Value)
+	for i := range c.Steps {
+		c.Steps[i].Value = bytes.Clone(c.Steps[i].Value)
+	}
 }
 
 func setRequest(r *cache.Request, s *wire.CacheStep) {
