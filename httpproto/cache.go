@@ -66,7 +66,8 @@ func (c *call) callCache(r cache.Request, readValue func() ([]byte, error)) (cac
 	if err != nil {
 		return cacheResult{}, err
 	}
-	attempt := func() (result, error) { return c.run(broker.Route(t, []byte(op.Call.Key), true), op) }
+	partition := broker.Route(t, []byte(op.Call.Key), true)
+	attempt := func() (result, error) { return c.runOnCache(t, partition, &op) }
 	if readValue == nil {
 		res, err := c.withMemory(&op, attempt)
 		redacted := op.redact(c.client, &res)
@@ -81,6 +82,28 @@ func (c *call) callCache(r cache.Request, readValue func() ([]byte, error)) (cac
 	}
 	res, err := attempt()
 	return cacheResult{Result: res.Cache}, err
+}
+
+// runOnCache is like run, but a read of a local shard goes straight to the cache. Building a request and a timeout for
+// it would cost more than the read, and the cache limits its own waits.
+func (c *call) runOnCache(t *metadata.Topic, partition int32, op *operation) (res result, err error) {
+	if !op.Call.IsRead() {
+		return c.run(partition, *op)
+	}
+	err = c.s.opts.Router.Run(c.ctx, t.Shard(partition), func(to *errcode.NotLeaderError) (err error) {
+		if to != nil {
+			req := c.requestFor(op)
+			req.Operation.Partitions = []int32{partition}
+			res, err = c.s.send(c.ctx, executeMethod, ids.BrokerID(to.Leader), &req)
+			return err
+		}
+		read := op.Call
+		read.MaxBytes = op.MaxBytes
+		res.Cache, err = c.s.opts.Caches.DoLocally(c.ctx, t, partition, read)
+		res.NeedBytes = res.Cache.NeedBytes
+		return err
+	})
+	return res, err
 }
 
 // etagOf returns the ETag of a version. A cache also takes a small number as the offset of a write, so the prefix keeps

@@ -290,13 +290,16 @@ type response struct {
 	retryAfter  time.Duration
 }
 
+// These header values are shared by all responses, and must not be modified.
+var noSniff, noStore = []string{"nosniff"}, []string{"no-store"}
+
+// respond writes resp. It assigns the usual headers under their canonical names, which is cheaper than Header.Set.
 func (s *Server) respond(w http.ResponseWriter, operation string, resp response) {
 	s.requests.WithLabelValues(operation, strconv.Itoa(resp.status)).Inc()
 	h := w.Header()
-	h.Set("X-Content-Type-Options", "nosniff")
-	h.Set("Cache-Control", "no-store")
+	h["X-Content-Type-Options"], h["Cache-Control"] = noSniff, noStore
 	if resp.etag != "" {
-		h.Set("ETag", resp.etag)
+		h["Etag"] = []string{resp.etag}
 	}
 	switch resp.status {
 	case http.StatusUnauthorized:
@@ -305,8 +308,8 @@ func (s *Server) respond(w http.ResponseWriter, operation string, resp response)
 		h.Set("Retry-After", strconv.Itoa(int(resp.retryAfter/time.Second)+1))
 	}
 	if resp.status != http.StatusNoContent && resp.status != http.StatusNotModified {
-		h.Set("Content-Type", cmp.Or(resp.contentType, "application/json"))
-		h.Set("Content-Length", strconv.Itoa(len(resp.body)))
+		h["Content-Type"] = []string{cmp.Or(resp.contentType, "application/json")}
+		h["Content-Length"] = []string{strconv.Itoa(len(resp.body))}
 	}
 	w.WriteHeader(resp.status)
 	_, _ = w.Write(resp.body) // fails only if the client has left
