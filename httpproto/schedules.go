@@ -88,7 +88,8 @@ func (c *call) auditSchedule(action, name string) {
 }
 
 func getSchedule(c *call) (response, error) {
-	res, err := c.runOnSchedules(operation{Kind: opGetSchedule, Schedule: &schedule.Definition{Name: c.r.PathValue("name")}})
+	name := c.r.PathValue("name")
+	res, err := c.runOnSchedules(operation{Kind: opGetSchedule, Schedule: &schedule.Definition{Name: name}})
 	if err != nil {
 		return response{}, err
 	}
@@ -144,7 +145,8 @@ func (s *Server) onSchedules(ctx context.Context, req *request, t *metadata.Topi
 	switch op.Kind {
 	case opPutSchedule:
 		user := (&broker.Caller{Principal: req.Principal}).UserName()
-		list[0], err = schedules.Put(ctx, t, d, schedule.Author{Principal: req.Principal, User: user, Access: op.AuthorAccess})
+		author := schedule.Author{Principal: req.Principal, User: user, Access: op.AuthorAccess}
+		list[0], err = schedules.Put(ctx, t, d, author)
 	case opGetSchedule:
 		list[0], err = schedules.Get(ctx, t, d.Name)
 	case opListSchedules:

@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 	"weak"
 )
@@ -20,12 +19,11 @@ type passedCheck struct {
 	stored weak.Pointer[schema]
 }
 
-// passedChecks lets a transitive check continue where an earlier request ran out of time. Parsed schemas are not cached
+// checkCache lets a transitive check continue where an earlier request ran out of time. Parsed schemas are not cached
 // instead, because the subjects that are slow to check are also those that would not fit in memory.
-var passedChecks checkCache
-
-// checkCache approximates LRU with two generations, each large enough for the longest check. It is limited to about 2
-// MiB, and is safe for concurrent use.
+//
+// It approximates LRU with two generations, each large enough for the longest check. It is limited to about 2 MiB, and
+// is safe for concurrent use.
 type checkCache struct {
 	mu         sync.Mutex
 	young, old map[passedCheck]bool
@@ -64,8 +62,6 @@ func (s *submission) checkDigest(direction string) (digest [sha256.Size]byte) {
 // maxPausedChecks limits the checks that have released their worker, because each still holds a parsed schema.
 const maxPausedChecks = 4
 
-var pausedChecks atomic.Int32
-
 // pauseCheck is called between two versions of a transitive check. It lets the waiting requests go first, so that a
 // long check does not stall producers. If the request is running out of time, it returns an error that clients retry.
 func (c *call) pauseCheck(checked, total int) error {
@@ -74,8 +70,8 @@ func (c *call) pauseCheck(checked, total int) error {
 		return newError(codeBusy, "the registry has checked %d of %d versions so far: repeat the request to continue",
 			checked, total)
 	}
-	defer pausedChecks.Add(-1)
-	if pausedChecks.Add(1) > maxPausedChecks {
+	defer c.service.pausedChecks.Add(-1)
+	if c.service.pausedChecks.Add(1) > maxPausedChecks {
 		return nil
 	}
 	c.worker.release()

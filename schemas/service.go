@@ -71,6 +71,9 @@ type Service struct {
 	requests *prometheus.CounterVec
 	peerLog  *zap.Logger // sampled, for messages that clients can trigger
 	ready    atomic.Bool
+
+	passedChecks checkCache
+	pausedChecks atomic.Int32 // see maxPausedChecks
 }
 
 // New returns a Service. Call it before the host starts. It starts no goroutines.

@@ -36,7 +36,8 @@ type calendar struct {
 
 func newCalendar(expression, zoneName string) (times, error) {
 	const form = "it needs the five fields minute, hour, day of month, month and day of week, as in 30 2 * * MON"
-	if len(expression) > maxCronBytes || strings.ContainsFunc(expression, func(r rune) bool { return r < ' ' || r > '~' }) {
+	unprintable := func(r rune) bool { return r < ' ' || r > '~' }
+	if len(expression) > maxCronBytes || strings.ContainsFunc(expression, unprintable) {
 		return nil, invalidf("cron must have at most %d printable ASCII characters", maxCronBytes)
 	}
 	if strings.Contains(expression, "TZ=") { // the library would accept this prefix

@@ -171,7 +171,9 @@ func (s *Service) Delete(ctx context.Context, t *metadata.Topic, name string) (e
 }
 
 // change calls apply with a schedule, or with nil if there is none, once no tick of it can be in flight.
-func (s *Service) change(ctx context.Context, t *metadata.Topic, name string, apply func(*Table, *schedule) error) error {
+func (s *Service) change(
+	ctx context.Context, t *metadata.Topic, name string, apply func(*Table, *schedule) error,
+) error {
 	for {
 		var stepEnded <-chan struct{}
 		err := s.commit(ctx, t, func(table *Table) error {
@@ -261,7 +263,9 @@ func (s *Service) Get(ctx context.Context, t *metadata.Topic, name string) (Info
 
 // List returns up to limit schedules from a name on, sorted by the bytes of their names, within MaxListed and
 // MaxListedBytes. next is the name at which the next page starts, or empty. The caller must authorize the request.
-func (s *Service) List(ctx context.Context, t *metadata.Topic, from string, limit int) (_ []Info, next string, _ error) {
+func (s *Service) List(
+	ctx context.Context, t *metadata.Topic, from string, limit int,
+) (_ []Info, next string, _ error) {
 	if err := CheckAvailable(s.opts.Image(), t); err != nil {
 		return nil, "", err
 	}

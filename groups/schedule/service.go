@@ -27,9 +27,9 @@ type Stream interface {
 	HasStateLog() bool
 	// CheckSchemas returns the error with which the topic would reject a record for its schema IDs.
 	CheckSchemas(key, value []byte, headers []recordbatch.RecordHeader) error
-	// Publish writes an uncompressed batch within the tenant's quotas, and waits for its commit. Unless ctx is done, the batch is
-	// not appended after Publish has returned.
-	Publish(ctx context.Context, principal string, batch []byte, payloadBytes int) (_ ids.Offset, timestampMs int64, _ error)
+	// Publish writes an uncompressed batch within the tenant's quotas, and waits for its commit. It returns the first
+	// offset and the timestamp. Unless ctx is done, the batch is not appended after Publish has returned.
+	Publish(ctx context.Context, principal string, batch []byte, payloadBytes int) (ids.Offset, int64, error)
 }
 
 // Host runs the machines that hold the tables. Its methods are like those of projection.Shards and projection.Runtime.
