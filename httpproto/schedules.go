@@ -71,8 +71,10 @@ func putSchedule(c *call) (response, error) {
 	}
 	op := operation{Kind: opPutSchedule, Schedule: d}
 	op.Namespace, op.Name = ids.ParseStreamName(c.r.PathValue("topic"))
-	// An invalid request must not leave a topic behind. Reading the body may have taken long.
-	if err := cmp.Or(d.Validate(c.s.opts.ClusterNow().UnixMilli()), c.reauthorize(&op)); err != nil {
+	if c.s.opts.Broker.Image().Topic(c.client.Tenant, op.Namespace, op.Name) == nil {
+		err = d.Validate(c.s.opts.ClusterNow().UnixMilli()) // an invalid request must not leave a topic behind
+	}
+	if err := cmp.Or(c.reauthorize(&op), err); err != nil { // reading the body may have taken long
 		return response{}, err
 	}
 	res, err := c.runOnSchedules(op)

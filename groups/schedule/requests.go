@@ -54,15 +54,15 @@ func CheckAvailable(m *metadata.Image, t *metadata.Topic) error {
 	return nil
 }
 
-// Validate returns the error with which Put would reject d for any topic. It names the field.
+// Validate returns the error with which Put would reject d as a new schedule of any topic. It names the field.
 func (d *Definition) Validate(nowMs int64) error {
 	_, err := d.firstTick(nowMs)
-	return err
+	return cmp.Or(d.checkRecord(), err)
 }
 
 func (d *Definition) firstTick(nowMs int64) (int64, error) {
 	series, err := d.Timing.normalized().compile()
-	if err := cmp.Or(d.checkRecord(), err); err != nil {
+	if err != nil {
 		return 0, err
 	}
 	firstMs := series.first(nowMs)
@@ -80,7 +80,9 @@ func (d *Definition) firstTick(nowMs int64) (int64, error) {
 //
 // It fails with InvalidRequest for an invalid definition, with LimitExceeded, and while a mirror copies the topic.
 func (s *Service) Put(ctx context.Context, t *metadata.Topic, def *Definition, by Author) (Info, error) {
-	if err := cmp.Or(CheckAvailable(s.opts.Image(), t), t.CheckWritable(), def.Validate(s.nowMs())); err != nil {
+	// Only a new timing must have a tick to come. A single tick that is long overdue can still be repaired or taken over.
+	_, timingErr := def.Timing.normalized().compile()
+	if err := cmp.Or(CheckAvailable(s.opts.Image(), t), t.CheckWritable(), def.checkRecord(), timingErr); err != nil {
 		return Info{}, err
 	}
 	d := &stored{Definition: def.owned(), author: by}

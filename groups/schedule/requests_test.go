@@ -312,3 +312,14 @@ func TestReleaseDeletesOnlyTheOwnersSchedules(t *testing.T) {
 		h.equal("forced during a tick", []any{count(), h.dueTicks()}, "[1 of 1 [done@0s running@1m0s]]")
 	})
 }
+
+func TestSingleTickThatIsLongOverdueCanBeTakenOver(t *testing.T) {
+	run(t, func(h *harness) {
+		h.put("a", h.once(time.Second))
+		h.deny("ann", true)
+		h.restartAfter(3 * day)
+		h.ok(h.tryPut("a", h.once(time.Second), "", schedule.Author{Principal: "User:bob"}))
+		h.advance(time.Second)
+		h.equal("ticks", h.dueTicks(), "[a@1s]")
+	})
+}

@@ -7,7 +7,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/await"
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/replica"
@@ -116,15 +115,4 @@ func (w *writer) adopt(r *recordbatch.Record, dueMs int64) error {
 		k.succeed(offset, t.stream.EpochAt(offset), min(r.Timestamp, t.s.nowMs()))
 	}
 	return t.update(func() { t.finish(&k) })
-}
-
-// describeProblem returns the text for a tick that was rejected with err.
-func describeProblem(err error) string {
-	if record, ok := errors.AsType[*errcode.RecordError](err); ok {
-		return record.Text // its index means nothing to the user
-	}
-	if errcode.Of(err) == errcode.BatchTooLarge {
-		return "the tick exceeds the topic's max.message.bytes: raise that, or set a smaller value"
-	}
-	return errcode.ClientMessage(err)
 }

@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -51,6 +52,20 @@ func newMetrics(s *Service) *metrics {
 			Buckets: prometheus.ExponentialBuckets(0.001, 4, 10),
 		}),
 	}
+}
+
+// describeProblem returns the text for a tick that was rejected with err.
+func describeProblem(err error) string {
+	if record, ok := errors.AsType[*errcode.RecordError](err); ok {
+		return record.Text // its index means nothing to the user
+	}
+	if overload, ok := errors.AsType[*errcode.OverloadError](err); ok && overload.Reason == errcode.TenantQuota {
+		return "the publish quota of the tenant or namespace is used up: raise it with felixctl quota set, or write less"
+	}
+	if errcode.Of(err) == errcode.BatchTooLarge {
+		return "the tick exceeds the topic's max.message.bytes: raise that, or set a smaller value"
+	}
+	return errcode.ClientMessage(err)
 }
 
 // failure describes the schedules of a topic that cannot write for one kind of reason.

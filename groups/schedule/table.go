@@ -58,6 +58,7 @@ type Table struct {
 	writable  bool
 	hasTask   bool
 	stepEnded await.Signal
+	resumeAt  time.Time // no step starts before this; see finish
 
 	journal *journal // nil unless a mirror reads the table
 	copy    copyState
@@ -240,6 +241,8 @@ func (t *Table) Deadline() time.Time {
 		return t.tx.Now()
 	case next.IsZero():
 		return next
+	case next.Before(t.resumeAt):
+		next = t.resumeAt
 	}
 	return t.tx.Now().Add(next.Sub(t.s.opts.Now()))
 }

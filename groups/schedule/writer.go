@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"time"
 
@@ -72,7 +73,7 @@ func (w *writer) takeDue() (ticks []tick, mustSearch bool, _ error) {
 			return
 		}
 		now := t.s.opts.Now()
-		for n, bytes := 0, 0; n < maxStepTicks && bytes < maxStepBytes; n++ {
+		for n, bytes := 0, 0; n < maxStepTicks && bytes < maxStepBytes && !now.Before(t.resumeAt); n++ {
 			s := t.timers.PopExpired(now)
 			if s == nil {
 				break
@@ -231,9 +232,15 @@ func (t *Table) finish(k *tick) {
 		return
 	}
 	now := t.s.opts.Now()
-	delay := min(max(now.Sub(time.UnixMilli(k.dueMs)), minRetryDelay), maxRetryDelay)
-	// Should the clock have gone back, the retry must still not come before the tick is due.
-	t.timers.Set(s, &s.timer, time.UnixMilli(max(now.Add(delay).UnixMilli(), k.dueMs)))
+	if overload, ok := errors.AsType[*errcode.OverloadError](k.err); ok {
+		// An overload concerns all ticks. They wait together and keep their order, or newer ones would starve this one.
+		t.resumeAt = now.Add(min(max(overload.RetryAfter, minRetryDelay), maxRetryDelay))
+		t.setTimer(s)
+	} else {
+		delay := min(max(now.Sub(time.UnixMilli(k.dueMs)), minRetryDelay), maxRetryDelay)
+		// Should the clock have gone back, the retry must still not come before the tick is due.
+		t.timers.Set(s, &s.timer, time.UnixMilli(max(now.Add(delay).UnixMilli(), k.dueMs)))
+	}
 	s.alone = k.alone
 	if k.quiet {
 		t.setProblem(s, "")

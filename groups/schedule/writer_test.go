@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -222,5 +223,39 @@ func TestTickOfADiscardedTableIsNotStoredInItsSuccessor(t *testing.T) {
 		h.advance(time.Minute)
 		h.equal("state batches", h.state.Batches(), batches)
 		h.wantTicks("a@1m0s")
+	})
+}
+
+func TestSchedulesShareAQuotaWithoutStarving(t *testing.T) {
+	run(t, func(h *harness) {
+		h.changeTopic(func(t *metadata.Topic) { t.Config.MaxMessageBytes = 200 }) // two ticks in a batch
+		h.put("old", h.once(time.Second))
+		for i := range 2 {
+			h.advance(300 * time.Millisecond)
+			h.put(fmt.Sprint(i), every(time.Second))
+		}
+		// The quota is used up for ten seconds, and then admits one batch in each second.
+		var mu sync.Mutex
+		refilled := h.began.Add(10 * time.Second)
+		h.intercept(func(batch []byte) error {
+			if !bytes.Contains(batch, []byte("old")) {
+				time.Sleep(time.Microsecond) // the batches of a step race for the quota
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if wait := time.Until(refilled); wait > 0 {
+				return &errcode.OverloadError{Reason: errcode.TenantQuota, RetryAfter: wait}
+			}
+			refilled = time.Now().Add(time.Second)
+			return nil
+		}, nil)
+		h.advance(5 * time.Second)
+		if problem := h.get("old").Problem; !strings.Contains(problem, "felixctl quota set") {
+			t.Errorf("got the problem %q", problem)
+		}
+		h.advance(4500 * time.Millisecond)
+		h.equal("ticks", h.dueTicks(), "[0@1.3s old@1s]")
+		h.advance(time.Second)
+		h.equal("the next to tick", h.since(h.get("1").LastMs), 1600*time.Millisecond)
 	})
 }

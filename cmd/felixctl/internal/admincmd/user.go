@@ -194,7 +194,8 @@ func (a *app) userRemoveCommand() *cobra.Command {
 		path: func(c *cli.ControlClient, name string) string { return a.targetPath(c, "users", name) },
 	}
 	r.describe = func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {
-		return "and its access rules", c.Do(ctx, http.MethodGet, r.path(c, name), nil, nil)
+		const contents = "and its access rules (its schedules keep ticking, even paused ones)"
+		return contents, c.Do(ctx, http.MethodGet, r.path(c, name), nil, nil)
 	}
 	return &cobra.Command{
 		Use: "rm NAME", Aliases: []string{"remove", "delete"}, Short: "Delete a user and revoke its connections",
