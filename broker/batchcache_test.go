@@ -333,3 +333,28 @@ func TestBatchCacheDecodesOnlyLiveCandidates(t *testing.T) {
 		t.Error("added a candidate without memory")
 	}
 }
+
+func TestBatchCacheReplacesACandidateWithOtherOffsets(t *testing.T) {
+	for _, h := range []recordbatch.Header{{BaseOffset: 10, LastOffsetDelta: 89}, {LastOffsetDelta: 150}} {
+		runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+			s := tb.shard(t, tb.meta.addTopic(t, "t", 1, nil), 0)
+			appendJobBatch(t, s, "a", recordbatch.CodecGzip)
+			tb.b.batches.addCandidate(s, &h)
+			wantJobReads(t, s.Committed(), 50, "a50", "a50 cached")
+		})
+	}
+}
+
+func TestBatchCacheReturnsOnlyTheBatchThatItHasDecoded(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		v := tb.shard(t, tb.meta.addTopic(t, "t", 1, nil), 0).Committed()
+		appendJobBatch(t, v.Shard, "a", recordbatch.CodecGzip)
+		appendJobBatch(t, v.Shard, "b", recordbatch.CodecGzip)
+		wantJobReads(t, v, 50, "a50")
+		defer tb.expectBuffersBack(t)()
+		chunks, decoded, err := v.ReadRecords(t.Context(), 50, 1<<20)
+		if err != nil || decoded == nil || len(chunks) != 1 || len(chunks[0].Data) != len(decoded.Batch()) {
+			t.Errorf("got %d chunks, %v; want the first batch", len(chunks), err)
+		}
+	}, func(o *Options) { o.Shared.Tail = log.NewTailCache(nil, -1, o.Shared.Pool, nil) }) // a cache would keep the buffers
+}
