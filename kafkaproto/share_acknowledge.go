@@ -102,6 +102,7 @@ type sharePart struct {
 
 	// Only ShareFetch uses these.
 	named    bool // by the request, and not only by its session
+	fetched  bool // in shareFetch.fetched
 	poller   *queue.Poller
 	reader   shareReader
 	acquired []kmsg.ShareFetchResponseTopicPartitionAcquiredRecord
@@ -251,8 +252,10 @@ func (r *shareRequest) endpoints() (list []kmsg.ShareAcknowledgeResponseNodeEndp
 // lockTimeoutMillis returns the shortest visibility timeout of the request's queues, because a response has only one.
 func (r *shareRequest) lockTimeoutMillis() int32 {
 	var shortest time.Duration
+	var previous *metadata.Topic
 	for _, p := range r.parts {
-		if p.shard != nil {
+		if p.shard != nil && p.topic != previous { // the partitions of a topic share their settings
+			previous = p.topic
 			d := p.queue.Settings().Visibility
 			shortest = min(cmp.Or(shortest, d), d)
 		}

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"math"
-	"slices"
 	"sync"
 	"time"
 
@@ -52,7 +52,8 @@ var (
 type shareFetch struct {
 	*shareRequest
 	req      *kmsg.ShareFetchRequest
-	fetched  []*sharePart // the partitions of the session
+	assigned []ids.ShardID // the partitions of the session, sorted
+	fetched  []*sharePart  // those that have a poller or an error
 	progress shareProgress
 	quota    *fetchQuota // nil if the tenant has no client quotas
 	space    shareSpace
@@ -149,9 +150,7 @@ func (f *shareFetch) updateSession(cancel context.CancelFunc) error {
 		sessions.close(f.session)
 		return err
 	}
-	for _, id := range partitions {
-		f.fetched = append(f.fetched, f.part(id))
-	}
+	f.assigned = partitions
 	return nil
 }
 
@@ -166,8 +165,11 @@ func (f *shareFetch) throttleTime() time.Duration {
 
 // fetch acquires records and waits for their delivery counts to be committed. It waits for records until wait is done.
 func (f *shareFetch) fetch(wait context.Context) {
-	f.openPollers()
+	// A session may have hundreds of partitions, and a few can fill the response. The others are opened when their turn
+	// comes. After an error they all are, so that a queue that could not be created does not start late.
+	f.openPollers(f.progress.failed > 0)
 	if !f.claim() && wait.Err() == nil {
+		f.openPollers(true)
 		f.awaitRecords(wait)
 	}
 	var delivered []ids.ShardID
@@ -189,12 +191,16 @@ func (f *shareFetch) fetch(wait context.Context) {
 	}
 }
 
-func (f *shareFetch) openPollers() {
+// openPollers opens the pollers of the partitions that the request names, or of all in the session.
+func (f *shareFetch) openPollers(all bool) {
 	var starts errgroup.Group
 	starts.SetLimit(maxConcurrentStarts)
-	for _, p := range f.fetched {
-		switch {
-		case f.open(p) != nil:
+	for _, id := range f.assigned {
+		if !all && f.parts[id] == nil {
+			continue
+		}
+		switch p := f.part(id); {
+		case !f.addFetched(p):
 		case p.named && len(p.acks) == 0:
 			// The partition is new to the session, so its queue may have to be created, which takes a commit.
 			starts.Go(func() error {
@@ -206,6 +212,27 @@ func (f *shareFetch) openPollers() {
 		}
 	}
 	_ = starts.Wait() // the errors are in the partitions
+}
+
+// addFetched adds p to f.fetched, once. It reports whether the caller must open its poller.
+func (f *shareFetch) addFetched(p *sharePart) bool {
+	if p.fetched {
+		return false
+	}
+	p.fetched, f.fetched = true, append(f.fetched, p)
+	return f.open(p) == nil
+}
+
+// mayClaim reports whether p is worth a claim, and opens its poller if so.
+func (f *shareFetch) mayClaim(p *sharePart) bool {
+	// A poller must claim even if its queue is idle, because that tells it which events to wait for.
+	if !p.fetched && f.open(p) == nil && p.queue.Idle() {
+		return false
+	}
+	if f.addFetched(p) {
+		p.err = f.openPoller(p)
+	}
+	return p.err == nil
 }
 
 // pollers returns the pollers of the partitions that have no error.
@@ -258,10 +285,10 @@ func (f *shareFetch) claim() bool {
 	}
 	f.space = shareSpace{limit: int(acquireUpTo(f.memory, int64(maxBytes), minShareReadBytes))}
 	first, left, orderedLeft := f.progress.first, int(f.req.MaxRecords), maxOrderedJobs
-	for n := 0; n < len(f.fetched) && left > 0 && f.space.used < f.space.limit; n++ {
-		i := (first + n) % len(f.fetched)
-		p := f.fetched[i]
-		if p.err != nil {
+	for n := 0; n < len(f.assigned) && left > 0 && f.space.used < f.space.limit; n++ {
+		i := (first + n) % len(f.assigned)
+		p := f.part(f.assigned[i])
+		if !f.mayClaim(p) {
 			continue
 		}
 		limit, limited := left, f.req.ShareAcquireMode != recordLimitMode && p.queue.Ordered()
@@ -306,8 +333,11 @@ func acquiredRanges(records []queue.Record) (ranges []kmsg.ShareFetchResponseTop
 func (f *shareFetch) respond(throttleMs int32) {
 	c, r := f.c, newResponse()
 	var topics [][]*sharePart
-	unchanged := func(p *sharePart) bool { return !p.named && p.err == nil && len(p.acquired) == 0 }
-	for _, p := range slices.DeleteFunc(f.sortedParts(), unchanged) {
+	lockTimeoutMs := f.lockTimeoutMillis()
+	maps.DeleteFunc(f.parts, func(_ ids.ShardID, p *sharePart) bool {
+		return !p.named && p.err == nil && len(p.acquired) == 0
+	})
+	for _, p := range f.sortedParts() {
 		if n := len(topics); n == 0 || topics[n-1][0].id.Topic != p.id.Topic {
 			topics = append(topics, nil)
 		}
@@ -315,7 +345,7 @@ func (f *shareFetch) respond(throttleMs int32) {
 	}
 	r.begin(c.correlationID, c.api, c.version)
 	r.head = f.appendError(wire.AppendInt32(r.head, throttleMs), nil)
-	r.head = wire.AppendArrayLen(wire.AppendInt32(r.head, f.lockTimeoutMillis()), len(topics), true)
+	r.head = wire.AppendArrayLen(wire.AppendInt32(r.head, lockTimeoutMs), len(topics), true)
 	for _, parts := range topics {
 		r.head = wire.AppendArrayLen(append(r.head, parts[0].id.Topic[:]...), len(parts), true)
 		for _, p := range parts {

@@ -206,6 +206,13 @@ func (s *shareSession) release(endClaims func(ids.ShardID, string, queue.Consume
 
 // mergePartitions returns the sorted union of current and added, without forgotten. It does not modify current.
 func mergePartitions(current, added []ids.ShardID, forgotten map[ids.ShardID]bool) []ids.ShardID {
+	isNew := func(id ids.ShardID) bool {
+		_, found := slices.BinarySearchFunc(current, id, ids.ShardID.Compare)
+		return !found
+	}
+	if len(forgotten) == 0 && !slices.ContainsFunc(added, isNew) {
+		return current
+	}
 	all := slices.DeleteFunc(slices.Concat(current, added), func(id ids.ShardID) bool { return forgotten[id] })
 	slices.SortFunc(all, ids.ShardID.Compare)
 	return slices.Clone(slices.Compact(all)) // the session keeps the result, so drop the unused capacity

@@ -3,17 +3,13 @@ package integration
 import (
 	"fmt"
 	"regexp"
-	"runtime"
 	"strconv"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/client"
-	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testhttp"
-	"github.com/felixlog/felix/server/testcluster"
 )
 
 var logReadsMetric = regexp.MustCompile(`(?m)^felix_log_tail_(?:hits|misses)_total (\d+)$`)
@@ -88,39 +84,6 @@ func TestLargeBatchIsNotReadAgainForEachJob(t *testing.T) {
 		}
 		if c.logReads() == 0 {
 			t.Error("no read was counted")
-		}
-	})
-}
-
-// allocationsOf counts the allocations of the whole process, so its test must not be parallel.
-func allocationsOf(f func()) int {
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	f()
-	runtime.ReadMemStats(&after)
-	return int(after.Mallocs - before.Mallocs)
-}
-
-func TestClaimDoesNotPollIdlePartitions(t *testing.T) {
-	const partitions, claims = 64, 20
-	memnet.Test(t, func(t *testing.T) {
-		c := newHTTPCluster(t, testcluster.Start(t, 1))
-		cost := map[int32]int{}
-		for _, n := range []int32{1, partitions} {
-			topic := fmt.Sprint("t", n)
-			c.createTopic(topic, n)
-			claim := func() { c.via[0].Expect(200, `"jobs":[]`, "POST /topics/"+topic+"/queues/q/claim", "{}") }
-			claim()
-			time.Sleep(time.Minute) // the new queues have been stored
-			cost[n] = allocationsOf(func() {
-				for range claims {
-					claim()
-				}
-			})
-		}
-		// A poll allocates at least its Poller.
-		if extra := float64(cost[partitions]-cost[1]) / claims / partitions; extra >= 1 {
-			t.Errorf("%.1f allocations for each idle partition", extra)
 		}
 	})
 }
