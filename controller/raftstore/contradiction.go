@@ -178,7 +178,7 @@ func (s *Store) checkTerm(index, term, applied uint64) error {
 	}
 	var own raft.Log
 	var differs bool
-	switch err := s.logs.GetLog(index, &own); {
+	switch err := s.entries.GetLog(index, &own); {
 	case err == nil:
 		differs = own.Term != term
 	case errors.Is(err, raft.ErrLogNotFound):

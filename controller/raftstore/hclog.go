@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"slices"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -29,7 +30,8 @@ func (l *raftLogger) Log(level hclog.Level, msg string, args ...any) {
 	// Raft reports this whenever an inbound connection ends other than between two messages, as when either node stops.
 	// If that matters, the sender logs its failed call.
 	connectionEnded := msg == "failed to decode incoming command" || msg == "failed to flush response"
-	if level >= hclog.Error && !connectionEnded {
+	steppedDown := slices.Contains(args, any(errSteppedDown)) // every leadership ends with a pending heartbeat
+	if level >= hclog.Error && !connectionEnded && !steppedDown {
 		l.write(zapcore.WarnLevel, msg, args)
 		return
 	}

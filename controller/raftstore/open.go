@@ -119,14 +119,14 @@ func (s *Store) start() error {
 	}
 	s.transport = &transport{network: s.newNetwork(), s: s, inbox: make(chan raft.RPC)}
 	err = catchCorruption(func() (err error) {
-		var entries raft.LogStore = s.logs
+		s.entries = s.logs
 		if opts.Peers != nil {
-			// An idle leader reads the last entry for every request.
-			if entries, err = raft.NewLogCache(1, s.logs); err != nil {
+			// In an idle group, every member reads the last entry for every request.
+			if s.entries, err = raft.NewLogCache(1, s.logs); err != nil {
 				return err
 			}
 		}
-		s.raft, err = raft.NewRaft(s.raftConfig(), s.fsm, entries, s.logs, snapshots, s.transport)
+		s.raft, err = raft.NewRaft(s.raftConfig(), s.fsm, s.entries, s.logs, snapshots, s.transport)
 		return err
 	})
 	if err != nil {
@@ -173,6 +173,8 @@ func (s *Store) raftConfig() *raft.Config {
 	if s.opts.Peers != nil {
 		conf.HeartbeatTimeout, conf.ElectionTimeout = s.opts.ElectionTimeout, s.opts.ElectionTimeout
 		conf.LeaderLeaseTimeout = s.opts.ElectionTimeout
+		// Requests with the commit index replace the heartbeats only if they are as frequent; see contact.
+		conf.CommitTimeout = min(conf.CommitTimeout, heartbeatInterval(s.opts.ElectionTimeout))
 	}
 	if s.withheld.Load() {
 		conf.HeartbeatTimeout, conf.ElectionTimeout = never, never

@@ -85,6 +85,7 @@ type Store struct {
 	raft      *raft.Raft
 	fsm       *fsm
 	logs      *logStore
+	entries   raft.LogStore // logs, with a cache of the last entry
 	transport *transport
 	self      raft.Server
 	lineage   uint64

@@ -22,6 +22,7 @@ var (
 	errVoteWithheld = errors.New("raftstore: this member does not vote until it has caught up")
 	errOtherLineage = errors.New("raftstore: the group has been recovered without one of the two members")
 	errEntriesLost  = errors.New("raftstore: entries do not reach this member: check the network and its MTU")
+	errSteppedDown  = errors.New("raftstore: this member no longer leads")
 )
 
 // transport wraps raft's transport to enforce the rules that the library lacks: a member that lost its state does not
@@ -36,6 +37,8 @@ type transport struct {
 	matched sync.Map
 	// contradicted holds the IDs of the members that have responded with ErrContradicted.
 	contradicted sync.Map
+	// contacts maps a member's ID to its *contact.
+	contacts sync.Map
 }
 
 const (
@@ -53,6 +56,14 @@ func (t *transport) checkPath(id raft.ServerID) error {
 		return errEntriesLost
 	}
 	return nil
+}
+
+func (t *transport) contact(id raft.ServerID) *contact {
+	c, ok := t.contacts.Load(id)
+	if !ok {
+		c, _ = t.contacts.LoadOrStore(id, new(contact))
+	}
+	return c.(*contact)
 }
 
 // Consumer returns the channel from which raft receives RPCs.
@@ -253,6 +264,12 @@ func (t *transport) AppendEntries(
 	<-t.s.started
 	target := t.target(id, addr)
 	isHeartbeat := req.PrevLogEntry == 0 && len(req.Entries) == 0
+	if isHeartbeat {
+		t.contact(id).awaitDue(t.s.lifetime)
+		if !t.s.leads(req.Term) {
+			return errSteppedDown // a late heartbeat would delay the election of a successor
+		}
+	}
 	for {
 		err, start := t.s.maySend(), time.Now()
 		if err == nil && isHeartbeat {
@@ -270,7 +287,13 @@ func (t *transport) AppendEntries(
 		} else if len(req.Entries) > 0 && time.Since(start) > lostAfter && t.s.leads(req.Term) {
 			t.blocked.Store(id, time.Now())
 		}
-		if n := len(req.Entries); err == nil && resp.Success && n > 0 && req.Entries[n-1].Index > req.LeaderCommitIndex {
+		// A request that the member has rejected does not reset its election timer.
+		accepted := !isHeartbeat && err == nil && resp.Success
+		if accepted {
+			// This is the longest that raft itself waits after the response to a heartbeat.
+			t.contact(id).postpone(2 * heartbeatInterval(t.s.opts.ElectionTimeout))
+		}
+		if n := len(req.Entries); accepted && n > 0 && req.Entries[n-1].Index > req.LeaderCommitIndex {
 			last := req.Entries[n-1]
 			notice := *req
 			notice.Entries, notice.PrevLogEntry, notice.PrevLogTerm = nil, last.Index, last.Term
