@@ -31,6 +31,8 @@ type wireBudget struct {
 	defaults  bool // the output includes the fields that the input leaves out
 	// types resolves the same extensions as the unmarshaller. It may be nil.
 	types *protoregistry.Types
+	// sawUnknown is set if a scanned field is not in the schema, or has another wire type there.
+	sawUnknown bool
 }
 
 // field returns a field or an extension of m, or nil.
@@ -72,7 +74,11 @@ func (w *wireBudget) scan(b []byte, m protoreflect.MessageDescriptor, depth int)
 		var child protoreflect.MessageDescriptor
 		w.nameBytes -= 8
 		if m != nil {
-			if f := w.field(m, number); f != nil {
+			f := w.field(m, number)
+			if f == nil || !acceptsWireType(f, wireType) {
+				w.sawUnknown = true
+			}
+			if f != nil {
 				w.nameBytes -= fieldCost(f, len(value))
 				child = f.Message()
 				nested = nested && child != nil

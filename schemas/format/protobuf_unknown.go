@@ -17,9 +17,31 @@ import (
 // unknownMember lists the fields that a record has and its schema lacks. No field can have this name.
 const unknownMember = `"@unknown":`
 
+// acceptsWireType reports whether the unmarshaller reads a value of type t into f. It keeps others as unknown fields.
+func acceptsWireType(f protoreflect.FieldDescriptor, t protowire.Type) bool {
+	var scalar protowire.Type
+	switch f.Kind() {
+	case protoreflect.StringKind, protoreflect.BytesKind, protoreflect.MessageKind:
+		return t == protowire.BytesType
+	case protoreflect.GroupKind:
+		return t == protowire.StartGroupType
+	case protoreflect.Fixed32Kind, protoreflect.Sfixed32Kind, protoreflect.FloatKind:
+		scalar = protowire.Fixed32Type
+	case protoreflect.Fixed64Kind, protoreflect.Sfixed64Kind, protoreflect.DoubleKind:
+		scalar = protowire.Fixed64Type
+	default:
+		scalar = protowire.VarintType
+	}
+	isPacked := f.IsList() && t == protowire.BytesType
+	return t == scalar || isPacked
+}
+
 // unknownFields returns the values of the unknown fields in root and its nested messages. A key is the path of a
-// message and a field's number, as in "items[0].7".
+// message and a field's number, as in "items[0].7". w must have scanned root and each Any in it.
 func (w *wireBudget) unknownFields(root protoreflect.Message) (map[string][]any, error) {
+	if !w.sawUnknown {
+		return nil, nil // the traversal would add a fifth to the time of decoding
+	}
 	fields := map[string][]any{}
 	err := protorange.Options{Resolver: w.types}.Range(root, func(path protopath.Values) error {
 		last := path.Index(-1)
