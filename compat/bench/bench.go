@@ -68,6 +68,7 @@ var benchmarks = []benchmark{
 	{"neighbour", (*bench).noisyNeighbour, false},
 	{"startup", (*bench).startupTime, false},
 	{"footprint", (*bench).idleFootprint, false},
+	{"cluster-idle", (*bench).idleCluster, false},
 	{"cluster-partitions", (*bench).manyReplicatedPartitions, false},
 	{"followers", (*bench).followers, false},
 	{"transactions", (*bench).transactions, false},
@@ -80,6 +81,7 @@ var benchmarks = []benchmark{
 	{"ids", (*bench).recordIDs, false},
 	{"schedules", (*bench).schedules, false},
 	{"http-json", (*bench).jsonOverHTTP, false},
+	{"felixctl-schemas", (*bench).felixctlWithSchemas, false},
 	{"lists", (*bench).lists, false},
 	{"transitive", (*bench).transitiveCheck, false},
 }

@@ -50,6 +50,17 @@ var orderFormats = []orderFormat{
 		"properties":{"sku":{"type":"string"},"name":{"type":"string"},"quantity":{"type":"integer"},"price":{"type":"number"}}}}}}`},
 }
 
+// orderVariants returns a variant for each format, starting with the raw one, and the formats by their variants' names.
+func orderVariants() (variants []variant, formats map[string]orderFormat) {
+	formats = map[string]orderFormat{}
+	for _, f := range orderFormats {
+		v := httpVariant.named(f.name)
+		v.Env = []string{"FELIX_SCHEMA_REGISTRY_LISTEN=127.0.0.1:0"}
+		variants, formats[f.name] = append(variants, v), f
+	}
+	return variants, formats
+}
+
 // orderTopic is a topic with orders in one format.
 type orderTopic struct {
 	orderFormat
@@ -74,13 +85,7 @@ func (b *bench) compareFormats(
 	s := b.newScenario("http-json", name, "Each of 50 callers "+text+". An order is 1 KiB of JSON. "+
 		"Each caller has a connection, without TLS or credentials.",
 		"call/s", "p50 ms", "p99 ms", "server µs/call", report.ClientShare)
-	var variants []variant
-	formats := map[string]orderFormat{}
-	for _, f := range orderFormats {
-		v := httpVariant.named(f.name)
-		v.Env = []string{"FELIX_SCHEMA_REGISTRY_LISTEN=127.0.0.1:0"}
-		variants, formats[f.name] = append(variants, v), f
-	}
+	variants, formats := orderVariants()
 	topicOf := func(d *deployment) *orderTopic {
 		return &orderTopic{formats[d.variant.name], harness.HTTPAPI{d.felix.HTTP}, order}
 	}

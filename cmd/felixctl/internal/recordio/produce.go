@@ -280,9 +280,16 @@ func (w *producer) send(readCtx, sendCtx context.Context, r *kgo.Record, line Li
 			return line.Wrap(err)
 		}
 	}
-	n, _ := w.acks.Counts()
-	w.app.Progressf(&w.lastProgress, "%s acknowledged", units.CountNoun(n, "record"))
+	w.app.Progressf(&w.lastProgress, "%s", progress{w.acks})
 	return nil
+}
+
+// progress formats its line only when that is printed, instead of for every record.
+type progress struct{ acks *AckTracker }
+
+func (p progress) String() string {
+	n, _ := p.acks.Counts()
+	return units.CountNoun(n, "record") + " acknowledged"
 }
 
 // PublishedRange is the range of offsets written to one partition. The offsets are nil if the server did not report
