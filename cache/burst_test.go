@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"bytes"
 	"errors"
 	"strconv"
 	"sync"
@@ -8,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/felixlog/felix/replica/projection"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
 )
 
@@ -46,6 +48,52 @@ func TestBurstSharesOneAppendAndKeepsTheOrderOfEachKey(t *testing.T) {
 		}
 		if got := l.Batches() - 1; got != 1 {
 			t.Errorf("the burst took %d appends", got)
+		}
+	})
+}
+
+func TestEachCallOfABurstGetsTheOutcomeOfItsOwnBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := projectiontest.NewLog()
+		c := newTable(t, l, true, 16<<20)
+		c.run(Request{Op: Get})
+		// Two puts fill a batch. The last batch has to wait for the others, and is then rejected.
+		calls := []*Call{{Request: Request{Op: Get}}}
+		for i := range 2 * (projection.MaxInFlight + 1) {
+			calls = append(calls, &Call{Request: Request{Op: Put, Key: strconv.Itoa(i), Value: make([]byte, pageBytes/2)}})
+		}
+		var pending sync.WaitGroup
+		l.Pause()
+		c.StartBurst(calls, &pending)
+		if synctest.Wait(); !calls[0].Done {
+			t.Error("the leading read waits for the writes")
+		}
+		l.FailAppends(errDiskFull)
+		l.Resume()
+		pending.Wait()
+		for i, call := range calls {
+			if rejected := i >= len(calls)-2; !call.Done || errors.Is(call.Err, errDiskFull) != rejected {
+				t.Errorf("call %d: done %t, error %v", i, call.Done, call.Err)
+			}
+		}
+	})
+}
+
+func TestPendingLargeValuesKeepTheirBuffers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := projectiontest.NewLog()
+		c := newTable(t, l, false, 16<<20)
+		c.run(Request{Op: Get})
+		var puts []Request
+		for i := range 3 * projection.MaxInFlight {
+			puts = append(puts, Request{Op: Put, Key: strconv.Itoa(i), Value: bytes.Repeat([]byte{byte(i)}, 1<<16)})
+		}
+		c.burst(puts...)
+		c.burst(puts...) // reuses the buffers
+		for _, put := range puts {
+			if !bytes.Equal(c.run(Request{Op: Get, Key: put.Key}).Value, put.Value) {
+				t.Errorf("the key %s has another value", put.Key)
+			}
 		}
 	})
 }
@@ -106,6 +154,23 @@ func TestBurstsKeepAnInMemoryCacheWithinItsBudget(t *testing.T) {
 			t.Errorf("the cache uses %d of %d bytes", memory.Used(), memory.Limit())
 		}
 	})
+}
+
+func TestReadsOfABurstAllocateNothingEach(t *testing.T) {
+	c := newTable(t, projectiontest.NewLog(), true, 1<<20)
+	c.run(Request{Op: Put, Value: []byte("v")})
+	calls := make([]*Call, 100)
+	for i := range calls {
+		calls[i] = &Call{}
+	}
+	var pending sync.WaitGroup
+	allocations := testing.AllocsPerRun(10, func() {
+		c.StartBurst(calls, &pending)
+		pending.Wait()
+	})
+	if allocations > 20 || !calls[0].Result.Exists {
+		t.Errorf("%d reads took %.0f allocations, and returned %+v", len(calls), allocations, calls[0])
+	}
 }
 
 // burst runs requests as one burst and waits for those that it does not skip.

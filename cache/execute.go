@@ -126,7 +126,7 @@ func (e *execution) find(key []byte, reveal bool) (*item, error) {
 	if it == nil || it.liveAt(e.nowMs) {
 		return it, nil
 	}
-	if e.appliedOnly && e.hasPendingPut(key) {
+	if e.appliedOnly && hasPendingPut(e.tx, key) {
 		// That put may have renewed the entry in time. After a miss, the same value would then return.
 		return nil, errNeedWrite
 	}
@@ -142,8 +142,8 @@ func (e *execution) find(key []byte, reveal bool) (*item, error) {
 	return nil, nil
 }
 
-func (e *execution) hasPendingPut(key []byte) bool {
-	r, ok := e.tx.Pending(key)
+func hasPendingPut(tx *projection.Tx, key []byte) bool {
+	r, ok := tx.Pending(key)
 	return ok && r.Value != nil
 }
 
@@ -300,21 +300,24 @@ func (e *execution) scan(r *Request) (res Result) {
 		left = min(left, r.Limit)
 	}
 	start := append(prefix[:1:1], max(r.Key, r.Start)...)
+	// The callback escapes to the heap. If it referred to e, every request would have to allocate its execution.
+	tx, nowMs, size := e.tx, e.nowMs, 0
 	e.m.items.Ascend(e.m.items.pivot(start), func(it *item) bool {
 		if !bytes.HasPrefix(it.key(), prefix) {
 			return false
 		}
 		key := string(it.key()[1:])
-		e.resultBytes += len(key) + keyOverhead
-		if left == 0 || e.resultBytes > maxScanBytes {
+		size += len(key) + keyOverhead
+		if left == 0 || size > maxScanBytes {
 			res.Next = key
 			return false
 		}
 		// A pending put may have renewed an expired entry in time, so that key is listed; see find.
-		if left--; it.liveAt(e.nowMs) || e.hasPendingPut(it.key()) {
+		if left--; it.liveAt(nowMs) || hasPendingPut(tx, it.key()) {
 			res.Keys = append(res.Keys, key)
 		}
 		return true
 	})
+	e.resultBytes = size
 	return res
 }
