@@ -40,7 +40,7 @@ func (b *bench) largeValues(ctx context.Context) {
 		}
 	}
 	puts := func(ctx context.Context, d *deployment) (operation, error) {
-		if d.variant.name == recordVariant.name {
+		if d.variant.tcp { // only recordVariant and its copy for -baseline
 			return publishesOf(ctx, d, value)
 		}
 		return func(ctx context.Context, key string) error { return d.set(ctx, key, value, 0) }, nil
@@ -72,14 +72,12 @@ func (b *bench) keyMemory(ctx context.Context, name string, valueBytes int, ttl 
 	const callers = 200
 	keys, value := pick(b, 200_000, 1_000_000), make([]byte, valueBytes)
 	s := b.newScenario("cache", "memory/"+name, fmt.Sprintf("Growth of the anonymous RSS while a server stores %d "+
-		"new keys of 12 B with values of %d B. The TTL is %s.", keys, valueBytes, ttl), "B/key", "server µs/op")
+		"new keys of 12 B with values of %d B. The TTL is %s. Felix's tail cache, which has a fixed limit for all logs, "+
+		"is off.", keys, valueBytes, ttl), "B/key", "server µs/op")
+	felix := cacheTCPVariant
+	felix.Env = append([]string{"FELIX_HOT_TAIL_BYTES=0"}, felix.Env...)
 	setUp := b.coldTrials(func(ctx context.Context, v variant) (report.Figures, error) {
 		d, err := b.deploy(ctx, v, 1)
-		if err != nil {
-			return nil, err
-		}
-		// This fills the buffers whose size does not depend on the keys, such as Felix's tail cache.
-		err = errorOf(closedLoop(ctx, callers, callers, d.put, func(i int) bool { return i < 100_000 }))
 		if err != nil {
 			return nil, err
 		}
@@ -95,7 +93,7 @@ func (b *bench) keyMemory(ctx context.Context, name string, valueBytes int, ttl 
 		return f, cmp.Or(beforeErr, loadErr, err)
 	})
 	b.compare(ctx, s, comparison{
-		variants: []variant{pipelinedVariant, cacheTCPVariant}, setUp: setUp, maxTrials: 3, noProfile: true,
+		variants: []variant{pipelinedVariant, felix}, setUp: setUp, maxTrials: 3, noProfile: true,
 	})
 	if s != nil {
 		s.Compare(cacheTCPVariant.name, pipelinedVariant.name, report.Lower("memory per key", "B/key"))
