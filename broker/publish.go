@@ -68,6 +68,9 @@ type Publication struct {
 	// the result of each record, and the PublishResult has no other meaning. It excludes Producer and Expected.
 	IDs      []RecordID
 	Outcomes []RecordOutcome
+	// FindOnly makes a publish with IDs store nothing: each new record fails with ErrIDNotFound. The records of Batch
+	// are only placeholders.
+	FindOnly bool
 	// KeepTimestamps stores the timestamps of Batch, unless the topic uses LogAppendTime. They are validated like those
 	// of a Kafka producer, so Batch needs its checksum.
 	KeepTimestamps bool
@@ -91,6 +94,7 @@ type Publication struct {
 	timestampMs int64         // of all records, once written
 	level       replica.Level // at which an OnCommit publish completes
 	schemaErr   error         // rejects the records unless they are a retry of stored ones
+	schemaErrs  []error       // nil, or one for each of IDs; schemaErr is then the first that has applied
 	request     admission.Request
 	commit      commitWait
 }
@@ -123,11 +127,20 @@ func (b *Broker) Publish(p *Publication) {
 		p.finish(err)
 		return
 	}
-	if topic := s.Topic(); topic.Config.ValidatesSchemas() {
-		p.schemaErr = b.schemas.checkBatch(topic, p.Batch.Bytes())
+	if topic := s.Topic(); topic.Config.ValidatesSchemas() && !p.FindOnly {
 		// Only the append can tell whether a publish with a producer or IDs is a retry, which must succeed.
-		if p.schemaErr != nil && p.Producer == 0 && p.IDs == nil {
-			p.finish(p.schemaErr)
+		var err error
+		switch {
+		case p.IDs != nil:
+			p.schemaErrs, err = b.schemas.checkEach(topic, p.Batch.Bytes())
+		case p.Producer != 0:
+			p.schemaErr = b.schemas.checkBatch(topic, p.Batch.Bytes())
+		default:
+			p.schemaErr = b.schemas.checkBatch(topic, p.Batch.Bytes())
+			err = p.schemaErr
+		}
+		if err != nil {
+			p.finish(err)
 			return
 		}
 		p.mode = p.effectiveMode() // the lease may have run low during a wait for the registry
@@ -205,7 +218,7 @@ func (s *Shard) countOverload(c *overloadMetrics, mode PublishMode) {
 // reset initializes p's internal state for a new call to Publish.
 func (p *Publication) reset() {
 	p.mode, p.charged, p.dup, p.reused, p.offset = p.effectiveMode(), false, false, false, ids.NoOffset
-	p.level, p.Outcomes, p.schemaErr = replica.Committed, nil, nil
+	p.level, p.Outcomes, p.schemaErr, p.schemaErrs = replica.Committed, nil, nil, nil
 }
 
 // effectiveMode returns p.Mode, or the mode that the stream or the type of publish requires instead.
@@ -244,6 +257,8 @@ func (s *Shard) checkPublishable(p *Publication) error {
 		return ErrEmptyBatch
 	case p.IDs != nil:
 		return s.checkIDs(p)
+	case p.FindOnly: // without IDs, the placeholders would be stored
+		return ErrEmptyBatch
 	case p.Expected != ids.NoOffset && !s.Durable():
 		return ErrEphemeral
 	case p.Producer != 0 && !ownsProducer(p.Caller, p.Producer):

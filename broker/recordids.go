@@ -2,6 +2,7 @@ package broker
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -40,6 +41,9 @@ func NewRecordID(id string, key, value []byte) RecordID { return log.NewRecordID
 // ErrIDReused rejects a record whose key and ID belong to a stored record with another value.
 var ErrIDReused = errcode.New(errcode.IDReused,
 	"broker: a record with this key and ID was stored with another value: give each record its own ID")
+
+// ErrIDNotFound is the outcome of a new record in a Publication with FindOnly.
+var ErrIDNotFound = errcode.New(errcode.InvalidRecord, "broker: no record with this key and ID is stored")
 
 // RecordOutcome is the result for one record of a Publication with IDs. For a duplicate, it describes the original.
 type RecordOutcome struct {
@@ -115,9 +119,11 @@ func (s *Shard) appendWithIDs(p *Publication, cfg *kafkaconfig.TopicConfig) (all
 	}
 	scratch := s.b.opts.Shared.Pool.Get(len(batch))
 	defer scratch.Release()
-	failure := p.schemaErr // rejects every later record that is new
-	if !p.Admitted {
-		failure = cmp.Or(failure, s.account.CheckStorage())
+	var failure error // rejects every later record that is new
+	if p.FindOnly {
+		failure = ErrIDNotFound
+	} else if !p.Admitted {
+		failure = s.account.CheckStorage()
 	}
 	p.Outcomes = make([]RecordOutcome, len(p.IDs))
 	records := recordbatch.Records(h, batch[recordbatch.HeaderSize:])
@@ -131,8 +137,15 @@ func (s *Shard) appendWithIDs(p *Publication, cfg *kafkaconfig.TopicConfig) (all
 		}
 		single, err := id.AppendBatch(scratch.Bytes()[:0], options, &records.Record, timestampMs, p.timestampMs)
 		var res log.AppendResult
+		var schemaErr error // a repeat passes despite it, and then it must not affect the other records
+		if p.schemaErrs != nil {
+			schemaErr = p.schemaErrs[i]
+		}
 		if err == nil {
-			res, err = s.appendSingle(single, failure)
+			res, err = s.appendSingle(single, cmp.Or(schemaErr, failure))
+		}
+		if p.schemaErr == nil && errors.Is(err, schemaErr) {
+			p.schemaErr = schemaErr
 		}
 		p.Outcomes[i] = s.b.metrics.recordIDs.outcomeOf(res, err)
 		// If a later record were stored after a failure, the sender's retry would reverse their order.

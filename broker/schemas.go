@@ -1,8 +1,11 @@
 package broker
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -13,9 +16,9 @@ import (
 
 // SchemaRegistry is the broker's interface to the schema registry. It must be safe for concurrent use.
 type SchemaRegistry interface {
-	// FindUnregistered returns the first of uses whose ID is not in t.SchemaSubjects, or nil. It may block for two
-	// seconds. An error is retriable.
-	FindUnregistered(t *metadata.Topic, uses []schemaid.Use) (*schemaid.Use, error)
+	// FindUnregistered returns, in order, the uses whose IDs are not in t.SchemaSubjects. With an error, which is
+	// retriable, it returns those that may not be. It takes up to schemaid.MaxUses, and may block for four seconds.
+	FindUnregistered(t *metadata.Topic, uses []schemaid.Use) ([]schemaid.Use, error)
 }
 
 var errNoSchemaRegistry = errcode.New(errcode.Overloaded, "broker: this node cannot validate schema IDs")
@@ -37,8 +40,15 @@ type NewRecord struct {
 // must fail before their first write, and works on any broker.
 //
 // An *errcode.RecordError has the position of the first invalid record. Any other error is retriable. Check blocks for
-// up to two seconds if an ID is new to this node.
+// up to four seconds if an ID is new to this node.
 func (s *Schemas) Check(t *metadata.Topic, records ...NewRecord) error {
+	err := s.Peek(t, records...)
+	s.countRejection(t, err)
+	return err
+}
+
+// Peek is like Check, but counts nothing. It is for records that may be repeats of stored ones.
+func (s *Schemas) Peek(t *metadata.Topic, records ...NewRecord) error {
 	c := acquireCollector(t)
 	if c == nil {
 		return nil
@@ -51,9 +61,7 @@ func (s *Schemas) Check(t *metadata.Topic, records ...NewRecord) error {
 		}
 		c.Add(i, r.Key, r.Value, &headers)
 	}
-	err := s.verify(t, c)
-	s.countRejection(t, err)
-	return err
+	return s.verify(t, c)
 }
 
 var collectors = sync.Pool{New: func() any { return new(schemaid.Collector) }}
@@ -81,20 +89,75 @@ func (s *Schemas) checkBatch(t *metadata.Topic, batch []byte) error {
 	return s.verify(t, c)
 }
 
+// checkEach returns the error for each record of an uncompressed batch, or nil if all are valid. It counts nothing.
+func (s *Schemas) checkEach(t *metadata.Topic, batch []byte) ([]error, error) {
+	if s.checkBatch(t, batch) == nil {
+		return nil, nil
+	}
+	h, err := recordbatch.ParseHeader(batch)
+	if err != nil {
+		return nil, err
+	}
+	c := acquireCollector(t)
+	defer collectors.Put(c)
+	var errs []error
+	usedBy := map[schemaid.Use][]int{} // the keys have no Record
+	records := recordbatch.Records(h, batch[recordbatch.HeaderSize:])
+	for i := 0; records.Next(); i++ {
+		var headers schemaid.Headers
+		all := records.Record.Headers()
+		for header, more := all.Next(); more; header, more = all.Next() {
+			headers.Add(header.Key, header.Value)
+		}
+		c.Reset(t.Config.Schemas[schemaid.Key].Enabled, t.Config.Schemas[schemaid.Value].Enabled)
+		c.Add(i, records.Record.Key, records.Record.Value, &headers)
+		errs = append(errs, faultError(t, c.Fault))
+		for _, use := range c.Uses {
+			use.Record = 0
+			usedBy[use] = append(usedBy[use], i)
+		}
+	}
+	for uses := range slices.Chunk(slices.Collect(maps.Keys(usedBy)), schemaid.MaxUses) {
+		rejected, err := s.findUnregistered(t, uses)
+		for _, use := range rejected {
+			for _, i := range usedBy[use] {
+				errs[i] = cmp.Or(errs[i], err, unregisteredError(t, use, i))
+			}
+		}
+	}
+	return errs, records.Err()
+}
+
 // verify returns the error for the records in c. It can wait, so the caller must not hold a decompression slot or a
 // turn in the publish queue.
 func (s *Schemas) verify(t *metadata.Topic, c *schemaid.Collector) error {
-	if f := c.Fault; f.Err != nil {
-		return invalidSchemaID(f.Record, "%s", f.Explain(t.FullName(), t.SchemaSubjects(f.Part)))
-	}
-	if s.registry == nil {
-		return errNoSchemaRegistry
-	}
-	use, err := s.registry.FindUnregistered(t, c.Uses)
-	if use == nil {
+	if err := faultError(t, c.Fault); err != nil {
 		return err
 	}
-	return invalidSchemaID(use.Record, "the %s has the schema ID %s, but %s requires one that is registered under %s",
+	rejected, err := s.findUnregistered(t, c.Uses)
+	if err != nil || len(rejected) == 0 {
+		return err
+	}
+	return unregisteredError(t, rejected[0], rejected[0].Record)
+}
+
+func (s *Schemas) findUnregistered(t *metadata.Topic, uses []schemaid.Use) ([]schemaid.Use, error) {
+	if s.registry == nil {
+		return uses, errNoSchemaRegistry
+	}
+	return s.registry.FindUnregistered(t, uses)
+}
+
+// faultError returns nil if f is no fault.
+func faultError(t *metadata.Topic, f schemaid.Fault) error {
+	if f.Err == nil {
+		return nil
+	}
+	return invalidSchemaID(f.Record, "%s", f.Explain(t.FullName(), t.SchemaSubjects(f.Part)))
+}
+
+func unregisteredError(t *metadata.Topic, use schemaid.Use, record int) error {
+	return invalidSchemaID(record, "the %s has the schema ID %s, but %s requires one that is registered under %s",
 		use.Part, use.ID, t.FullName(), t.SchemaSubjects(use.Part))
 }
 

@@ -33,15 +33,14 @@ type stubRegistry struct {
 	blocked chan struct{} // if not nil, lookups of other IDs wait for it
 }
 
-func (r *stubRegistry) FindUnregistered(_ *metadata.Topic, uses []schemaid.Use) (*schemaid.Use, error) {
-	i := slices.IndexFunc(uses, func(u schemaid.Use) bool { return u.ID.Number != 1 })
-	if i < 0 || r.err != nil {
+func (r *stubRegistry) FindUnregistered(_ *metadata.Topic, uses []schemaid.Use) ([]schemaid.Use, error) {
+	if !slices.ContainsFunc(uses, func(u schemaid.Use) bool { return u.ID.Number != 1 }) {
 		return nil, r.err
 	}
 	if r.blocked != nil {
 		<-r.blocked
 	}
-	return &uses[i], nil
+	return slices.DeleteFunc(slices.Clone(uses), func(u schemaid.Use) bool { return u.ID.Number == 1 }), r.err
 }
 
 func runWithRegistry(t *testing.T, test func(t *testing.T, tb *testBroker, registry *stubRegistry)) {
@@ -209,6 +208,29 @@ func TestRetryOfStoredRecordsSucceedsWithoutValidation(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestRecordsWithIDsAreValidatedOneByOne(t *testing.T) {
+	runWithRegistry(t, func(t *testing.T, tb *testBroker, _ *stubRegistry) {
+		topic := tb.meta.addStream(t, "t", "s", true, 1)
+		s := tb.shard(t, topic, 0)
+		tb.expectOutcomes(t, s, "new:0 new:1", "old=1", unregisteredValue+"old=1")
+		tb.meta.changeTopic(t, topic.ID, validatesValues)
+		synctest.Wait()
+		tb.expectOutcomes(t, s, "repeat:0 repeat:1 new:2", "old=1", unregisteredValue+"old=1", registeredValue+"a=1")
+
+		p, done := tb.publishWithIDs(t, s, "old=1", registeredValue+"b=1", unregisteredValue+"c=1", registeredValue+"d=1")
+		wantKind(t, "publish", (<-done).Err, errcode.OK)
+		// The last one fails too, so that the sender's retry keeps the order.
+		for i, want := range []string{"<nil>", "<nil>", "record 2: ", "record 2: "} {
+			if got := fmt.Sprint(p.Outcomes[i].Err); !strings.HasPrefix(got, want) {
+				t.Errorf("record %d: got %s, want %s", i, got, want)
+			}
+		}
+		if got := tb.b.schemas.rejections.of(topic.ID).Count; got != 1 {
+			t.Errorf("got %d rejections, want 1", got)
+		}
+	})
 }
 
 func TestWaitForTheRegistryBlocksNoOtherProducer(t *testing.T) {

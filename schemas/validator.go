@@ -2,16 +2,14 @@ package schemas
 
 import (
 	"context"
-	"errors"
+	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"go.uber.org/zap"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/felixlog/felix/broker/route/leader"
 	"github.com/felixlog/felix/internal/await"
@@ -24,10 +22,10 @@ import (
 )
 
 const (
-	// checkTimeout is how long a write waits for the registry.
+	// checkTimeout limits a lookup, and separately the wait for the tenant's earlier ones.
 	checkTimeout = 2 * time.Second
-	// outagePause is how long writes do not wait again after that. Otherwise a request for many partitions would block
-	// its connection for checkTimeout each.
+	// outagePause is how long a tenant's writes do not wait again after a lookup has timed out. Otherwise a request for
+	// many partitions would block its connection for checkTimeout each.
 	outagePause = time.Second
 	// recheckInterval is the time between two checks of all accepted IDs.
 	recheckInterval = 30 * time.Second
@@ -39,6 +37,8 @@ var (
 
 	errCheckUnavailable = errcode.New(errcode.Overloaded, "the schema registry is unavailable, so a new schema ID "+
 		"cannot be validated: try again, and see felixctl cluster status")
+	errTooManyLookups = errcode.New(errcode.Overloaded, "the tenant's producers send too many unknown schema IDs, so a "+
+		"new one cannot be validated: try again, and see felix_topic_schema_rejections_total")
 	errMalformedCheck = errcode.New(errcode.InvalidRequest, "malformed check of schema IDs")
 )
 
@@ -101,16 +101,30 @@ type ValidatorOptions struct {
 // their producers do not depend on the registry. It never caches a rejection, because the producer may be about to
 // register that schema. It is safe for concurrent use.
 type Validator struct {
-	opts   ValidatorOptions
-	logger *zap.Logger // sampled
-	calls  *prometheus.CounterVec
-	// turns limits each tenant to one call at a time, so that its invalid IDs cannot overload the registry.
-	turns       tenantSlots
-	pausedUntil atomic.Pointer[time.Time] // see outagePause
-	capacity    int                       // of accepted
+	opts     ValidatorOptions
+	logger   *zap.Logger // sampled
+	calls    *prometheus.CounterVec
+	capacity int // of accepted
+
+	lookupsMu sync.Mutex         // a leaf lock
+	lookups   map[string]*lookup // the latest of each tenant
 
 	mu       sync.RWMutex
 	accepted map[topicSchema]struct{}
+}
+
+// lookup is one call to the registry, which all writes of a tenant share that arrive before it starts. A tenant's
+// lookups run one at a time, so that its invalid IDs cannot overload the registry.
+type lookup struct {
+	// Validator.lookupsMu guards these until started is set. After that they do not change.
+	schemas map[topicSchema]struct{}
+	started bool
+
+	done chan struct{}
+	// These are valid once done is closed.
+	registered  map[topicSchema]bool // lacks the schemas that could not be checked
+	err         error                // for those schemas
+	pausedUntil time.Time            // see outagePause
 }
 
 // topicSchema is an ID in the records of a topic. The topic's ID determines its name and the tenant's incarnation.
@@ -129,7 +143,7 @@ func topicSchemaOf(t *metadata.Topic, use *schemaid.Use) topicSchema {
 func NewValidator(opts ValidatorOptions) *Validator {
 	v := &Validator{
 		opts: opts, logger: logsample.New(opts.Logger, 1, time.Minute), capacity: maxAccepted,
-		accepted: map[topicSchema]struct{}{},
+		accepted: map[topicSchema]struct{}{}, lookups: map[string]*lookup{},
 		calls: promauto.With(opts.Registerer).NewCounterVec(prometheus.CounterOpts{
 			Name: "felix_schema_id_lookups_total",
 			Help: "Lookups of schema IDs in the registry for topics that validate them, by outcome: responded or unavailable.",
@@ -137,69 +151,123 @@ func NewValidator(opts ValidatorOptions) *Validator {
 	}
 	v.calls.WithLabelValues("responded")
 	v.calls.WithLabelValues("unavailable")
-	v.pausedUntil.Store(new(time.Time))
-	for i := range v.turns {
-		v.turns[i] = semaphore.NewWeighted(1)
-	}
 	return v
 }
 
 // FindUnregistered implements broker.SchemaRegistry.
-func (v *Validator) FindUnregistered(t *metadata.Topic, uses []schemaid.Use) (*schemaid.Use, error) {
-	if len(v.uncached(t, uses)) == 0 {
+func (v *Validator) FindUnregistered(t *metadata.Topic, uses []schemaid.Use) (_ []schemaid.Use, err error) {
+	unknown := v.uncached(t, uses)
+	if len(unknown) == 0 {
 		return nil, nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), checkTimeout)
-	defer cancel()
-	turn := v.turns.slot(t.Tenant)
-	if v.isPaused() || turn.acquire(ctx) != nil {
-		return nil, errCheckUnavailable
+	l, previous, isNew := v.join(t, unknown)
+	if isNew {
+		v.run(t.Tenant, l, previous)
 	}
-	defer turn.release()
-	// The previous turn may have been for the same IDs.
-	unknown := v.uncached(t, uses)
-	schemas := mapped(unknown, func(use *schemaid.Use) topicSchema { return topicSchemaOf(t, use) })
-	registered, err := v.lookUp(ctx, t.Tenant, schemas)
-	if err != nil {
-		if ctx.Err() != nil {
-			v.pausedUntil.Store(new(time.Now().Add(outagePause)))
+	<-l.done
+	unknown = slices.DeleteFunc(unknown, func(use schemaid.Use) bool {
+		registered, checked := l.registered[topicSchemaOf(t, &use)]
+		if !checked {
+			err = l.err
 		}
-		return nil, errCheckUnavailable
-	}
-	if i := slices.Index(registered, false); i >= 0 {
-		return unknown[i], nil
-	}
-	return nil, nil
+		return registered
+	})
+	return unknown, err
 }
 
-func (v *Validator) isPaused() bool { return time.Now().Before(*v.pausedUntil.Load()) }
+// join adds uses to the tenant's next lookup. If that is new, the caller must run it. previous may be nil.
+func (v *Validator) join(t *metadata.Topic, uses []schemaid.Use) (l, previous *lookup, isNew bool) {
+	v.lookupsMu.Lock()
+	defer v.lookupsMu.Unlock()
+	l = v.lookups[t.Tenant]
+	// A lookup that has started could miss a schema that the producer has registered since.
+	if isNew = l == nil || l.started || !l.fits(t, uses); isNew {
+		previous, l = l, &lookup{schemas: map[topicSchema]struct{}{}, done: make(chan struct{})}
+		v.lookups[t.Tenant] = l
+	}
+	for i := range uses {
+		l.schemas[topicSchemaOf(t, &uses[i])] = struct{}{}
+	}
+	return l, previous, isNew
+}
 
-func (v *Validator) uncached(t *metadata.Topic, uses []schemaid.Use) (unknown []*schemaid.Use) {
+func (l *lookup) fits(t *metadata.Topic, uses []schemaid.Use) bool {
+	n := len(l.schemas)
+	for i := range uses {
+		if _, ok := l.schemas[topicSchemaOf(t, &uses[i])]; !ok {
+			n++
+		}
+	}
+	return n <= schemaid.MaxUses
+}
+
+// run completes l after previous.
+func (v *Validator) run(tenant string, l, previous *lookup) {
+	defer close(l.done)
+	arrived := time.Now()
+	if previous != nil {
+		<-previous.done
+		l.pausedUntil = previous.pausedUntil
+	}
+	v.lookupsMu.Lock()
+	l.started = true
+	v.lookupsMu.Unlock()
+
+	l.registered, l.err = map[topicSchema]bool{}, errCheckUnavailable
+	var unknown []topicSchema
+	v.mu.RLock()
+	for s := range l.schemas {
+		if _, ok := v.accepted[s]; ok { // an earlier lookup was for the same ID
+			l.registered[s] = true
+		} else {
+			unknown = append(unknown, s)
+		}
+	}
+	v.mu.RUnlock()
+	switch {
+	case time.Now().Before(l.pausedUntil):
+	case time.Since(arrived) > checkTimeout:
+		// Several full lookups were ahead. That says nothing about the registry, so it starts no pause.
+		l.err = errTooManyLookups
+	default:
+		results, err := v.lookUp(context.Background(), tenant, unknown)
+		if err != nil {
+			l.pausedUntil = time.Now().Add(outagePause)
+		}
+		maps.Copy(l.registered, results)
+	}
+}
+
+func (v *Validator) uncached(t *metadata.Topic, uses []schemaid.Use) (unknown []schemaid.Use) {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
 	for i := range uses {
 		if _, ok := v.accepted[topicSchemaOf(t, &uses[i])]; !ok {
-			unknown = append(unknown, &uses[i])
+			unknown = append(unknown, uses[i])
 		}
 	}
 	return unknown
 }
 
-// lookUp reports which schemas of a tenant's topics are registered, and updates the cache. It tries until ctx is done.
-func (v *Validator) lookUp(ctx context.Context, tenant string, schemas []topicSchema) ([]bool, error) {
+// lookUp reports which schemas of a tenant's topics are registered, and updates the cache. It omits those of deleted
+// topics. It tries for checkTimeout.
+func (v *Validator) lookUp(ctx context.Context, tenant string, schemas []topicSchema) (map[topicSchema]bool, error) {
+	req, schemas := newCheckRequest(v.opts.Image(), tenant, schemas)
+	results := map[topicSchema]bool{}
 	if len(schemas) == 0 {
-		return nil, nil
+		return results, nil
 	}
-	req, err := newCheckRequest(v.opts.Image(), tenant, schemas)
-	if err != nil {
-		return nil, err
-	}
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
 	for {
 		registered, err := v.call(ctx, req)
 		if err == nil {
 			v.calls.WithLabelValues("responded").Inc()
 			v.update(schemas, registered)
-			return registered, nil
+			for i, s := range schemas {
+				results[s] = registered[i]
+			}
+			return results, nil
 		}
 		if await.Sleep(ctx, retryPause) != nil {
 			v.calls.WithLabelValues("unavailable").Inc()
@@ -210,26 +278,27 @@ func (v *Validator) lookUp(ctx context.Context, tenant string, schemas []topicSc
 	}
 }
 
-var errTopicDeleted = errors.New("schemas: the topic has been deleted")
-
-func newCheckRequest(image *metadata.Image, tenant string, schemas []topicSchema) (checkRequest, error) {
-	req := checkRequest{Tenant: tenant, Queries: make([]checkQuery, len(schemas))}
-	for i, s := range schemas {
+// newCheckRequest also returns the schema of each query.
+func newCheckRequest(image *metadata.Image, tenant string, schemas []topicSchema) (checkRequest, []topicSchema) {
+	req := checkRequest{Tenant: tenant}
+	var queried []topicSchema
+	for _, s := range schemas {
 		// The image that names the incarnation must have the topic, or the registry could be a later tenant's.
 		t := image.TopicByID(s.topic)
 		if t == nil {
-			return req, errTopicDeleted
+			continue
 		}
 		subjects := s.strategy.Subjects(t.FullName(), s.part)
-		req.Queries[i] = checkQuery{Subject: subjects.Name, IsPrefix: subjects.IsPrefix, ID: s.id.Number}
+		q := checkQuery{Subject: subjects.Name, IsPrefix: subjects.IsPrefix, ID: s.id.Number}
 		if s.id.IsGUID() {
-			req.Queries[i].GUID = s.id.String()
+			q.GUID = s.id.String()
 		}
+		req.Queries, queried = append(req.Queries, q), append(queried, s)
 	}
 	if t := image.Tenant(tenant); t != nil {
 		req.Incarnation = t.Incarnation
 	}
-	return req, nil
+	return req, queried
 }
 
 // call makes one attempt.
@@ -275,17 +344,30 @@ func (v *Validator) update(schemas []topicSchema, registered []bool) {
 // Run removes permanently deleted schemas from the cache, until ctx is done.
 func (v *Validator) Run(ctx context.Context) {
 	for await.Sleep(ctx, recheckInterval) == nil {
+		v.pruneLookups()
 		v.recheck(ctx)
 	}
+}
+
+// pruneLookups removes the tenants that have neither a lookup in flight nor a pause.
+func (v *Validator) pruneLookups() {
+	v.lookupsMu.Lock()
+	defer v.lookupsMu.Unlock()
+	maps.DeleteFunc(v.lookups, func(_ string, l *lookup) bool {
+		select {
+		case <-l.done:
+			return time.Now().After(l.pausedUntil)
+		default:
+			return false
+		}
+	})
 }
 
 // recheck looks up every cached ID again. Those for which the registry does not respond stay accepted.
 func (v *Validator) recheck(ctx context.Context) {
 	for tenant, schemas := range v.prune() {
 		for chunk := range slices.Chunk(schemas, schemaid.MaxUses) {
-			attempt, cancel := context.WithTimeout(ctx, checkTimeout)
-			_, _ = v.lookUp(attempt, tenant, chunk) // it logs an outage
-			cancel()
+			_, _ = v.lookUp(ctx, tenant, chunk) // it logs an outage
 			if ctx.Err() != nil {
 				return
 			}

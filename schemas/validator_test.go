@@ -93,13 +93,13 @@ func valueUse(id int32) schemaid.Use {
 func (f *validatorFixture) expect(want string, t *metadata.Topic, uses ...schemaid.Use) {
 	f.t.Helper()
 	got := "accepted"
-	switch use, err := f.FindUnregistered(t, uses); {
+	switch rejected, err := f.FindUnregistered(t, uses); {
 	case errcode.Of(err) == errcode.Overloaded:
 		got = "unavailable"
 	case err != nil:
 		got = err.Error()
-	case use != nil:
-		got = use.ID.String()
+	case len(rejected) > 0:
+		got = rejected[0].ID.String()
 	}
 	if got != want {
 		f.t.Errorf("%v on %s: got %s, want %s", uses, t.Name, got, want)
@@ -260,6 +260,65 @@ func TestInvalidIDsDelayNeitherCachedOnesNorAnotherTenant(t *testing.T) {
 		if got := time.Since(start); got != 20*f.delay || len(f.accepted) != 1 {
 			t.Errorf("the invalid writes took %v, and %d IDs are cached", got, len(f.accepted))
 		}
+	})
+}
+
+func TestWaitingWritesShareTheNextLookup(t *testing.T) {
+	withValidator(t, func(f *validatorFixture) {
+		topic, deleted := f.topic("t", "orders", "TopicNameStrategy"), f.topic("t", "old", "TopicNameStrategy")
+		f.register("orders-value", record("Order", ""))
+		f.delay = checkTimeout * 3 / 4
+		var producers sync.WaitGroup
+		for range 700 {
+			producers.Go(func() { f.expect("9", topic, valueUse(9)) })
+			synctest.Wait()
+		}
+		producers.Go(func() { f.expect("accepted", topic, valueUse(1)) })
+		producers.Go(func() { f.expect("unavailable", deleted, valueUse(1)) })
+		synctest.Wait()
+		f.edit(func(b *metadata.Builder) { b.DeleteTopic(deleted) })
+		producers.Wait()
+		// The first call had started before the other writes arrived, so its rejection does not apply to them.
+		if got := f.served.Load(); got != 2 {
+			t.Errorf("the registry got %d calls, want 2", got)
+		}
+		time.Sleep(recheckInterval)
+		synctest.Wait()
+		if len(f.lookups) != 0 {
+			t.Errorf("%d tenants are remembered", len(f.lookups))
+		}
+		time.Sleep(f.delay) // for the check of the cached ID
+	})
+}
+
+func TestPauseAppliesToOneTenant(t *testing.T) {
+	withValidator(t, func(f *validatorFixture) {
+		topic, other := f.topic("t", "orders", "TopicNameStrategy"), f.topic("other", "orders", "TopicNameStrategy")
+		f.register("orders-value", record("Order", ""))
+		f.down.Store(true)
+		f.expect("unavailable", other, valueUse(1))
+		f.down.Store(false)
+		f.expect("accepted", topic, valueUse(1))
+		f.expect("unavailable", other, valueUse(1))
+	})
+}
+
+func TestBacklogOfLookupsIsLimitedAndStartsNoPause(t *testing.T) {
+	withValidator(t, func(f *validatorFixture) {
+		topic := f.topic("t", "orders", "TopicNameStrategy")
+		f.register("orders-value", record("Order", ""))
+		f.delay = checkTimeout * 3 / 4
+		var producers sync.WaitGroup
+		for producer, want := range []string{"2", "1002", "unavailable"} {
+			uses := make([]schemaid.Use, schemaid.MaxUses)
+			for i := range uses {
+				uses[i] = valueUse(int32(2 + producer*schemaid.MaxUses + i))
+			}
+			producers.Go(func() { f.expect(want, topic, uses...) })
+			synctest.Wait()
+		}
+		producers.Wait()
+		f.expect("accepted", topic, valueUse(1))
 	})
 }
 

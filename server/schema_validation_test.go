@@ -302,3 +302,29 @@ func TestSchemaValidationIsRejectedIfTheRegistryIsOff(t *testing.T) {
 		api.Expect(400, remedy, "PATCH "+defaultNamespacePath+"/streams/old/configs", `{"set":`+configs+"}", token, asJSON)
 	})
 }
+
+func TestInvalidRecordFailsNoConcurrentPublishOnce(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c, ctx := servertest.StartCluster(t, 3), memnet.Context(t)
+		createValidatingTopic(c.Nodes[0], "orders", 1)
+		valid := withSchemaID(registerOn(t, c.Nodes[0], "orders-value", "Order"), "tea")
+		native, err := client.Connect(ctx, c.ClientConfig())
+		testutil.Must(t, err)
+		defer func() { _ = native.Close() }()
+		stream := client.Stream{Name: "orders"}
+		var callers sync.WaitGroup
+		for i := range 60 {
+			callers.Go(func() {
+				value, want := valid, "<nil>"
+				if i%5 == 0 {
+					value, want = []byte("tea"), "record 0: the value has no schema ID"
+				}
+				_, err := native.PublishOnce(ctx, stream, fmt.Sprint(i), client.Record{Value: value})
+				if !strings.Contains(fmt.Sprint(err), want) {
+					t.Errorf("caller %d: got %v, want %s", i, err, want)
+				}
+			})
+		}
+		callers.Wait()
+	})
+}

@@ -57,8 +57,8 @@ func (r *Router) servePublishes(
 
 // PublishRules holds the fields of broker.Publication that depend on the protocol.
 type PublishRules struct {
-	RequireInSync, Admitted, KeepTimestamps bool
-	IDs                                     []broker.RecordID
+	RequireInSync, Admitted, KeepTimestamps, FindOnly bool
+	IDs                                               []broker.RecordID
 }
 
 // PublishLocally appends an uncompressed batch, which the caller must have authorized, and waits for its commit.
@@ -85,6 +85,7 @@ func (r *Router) submit(
 		p := &broker.Publication{
 			Caller: caller, Shard: shard, Bytes: req.PayloadBytes[i], Mode: broker.OnCommit, Expected: ids.NoOffset,
 			RequireInSync: rules.RequireInSync, Admitted: rules.Admitted, KeepTimestamps: rules.KeepTimestamps, IDs: rules.IDs,
+			FindOnly: rules.FindOnly,
 			Done: func(p *broker.Publication, res broker.PublishResult) {
 				results[i] = publishResult{res.Err, res.Offset, res.TimestampMs, p.Outcomes}
 				done <- struct{}{}
