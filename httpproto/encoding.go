@@ -3,7 +3,14 @@ package httpproto
 import (
 	"bytes"
 	"encoding/base64"
+	"encoding/json"
 	"encoding/json/jsontext"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // encoding is the form of keys and values that a client has chosen. If it is empty or "auto", the data decides.
@@ -29,9 +36,10 @@ func (c *call) prepareEncoding(e encoding, op *operation) error {
 	return c.openSubject(op)
 }
 
-// applyEncoding converts the records of a result in place. Leaders always use the automatic encoding. An error means
-// that some values have a schema_error that a repeat may not have. The records are complete even then.
-func (c *call) applyEncoding(e encoding, records [][]byte) error {
+// applyEncoding converts the first n records of a result in place, and at least one; the others belong to the next
+// page. Leaders always use the automatic encoding. An error means that some values have a schema_error that a repeat
+// may not have. The n records are complete even then.
+func (c *call) applyEncoding(e encoding, records [][]byte) (n int, _ error) {
 	switch e {
 	case jsonEncoding:
 		return c.decodeValues(records)
@@ -40,7 +48,48 @@ func (c *call) applyEncoding(e encoding, records [][]byte) error {
 			records[i] = fieldsInBase64(fieldsInBase64(records[i], "key"), "value")
 		}
 	}
-	return nil
+	return len(records), nil
+}
+
+// positionOf returns the partition and the offset of a record, a job or a dead letter in a result.
+func positionOf(record []byte) (int32, ids.Offset, error) {
+	var p struct {
+		Partition int32      `json:"partition"`
+		Offset    ids.Offset `json:"offset"`
+	}
+	err := json.Unmarshal(record, &p)
+	return p.Partition, p.Offset, err
+}
+
+// claimResponse converts claimed jobs. Unlike a read, it cannot leave any for the next request, because each has used
+// an attempt. Further pages are therefore converted while the response is written, so that only one is in memory.
+func (c *call) claimResponse(e encoding, jobs [][]byte, visibility time.Duration) response {
+	const lastField = `"visibility_ms":%d`
+	n, _ := c.applyEncoding(e, jobs) // even after an error, the worker needs the receipts
+	if n == len(jobs) {
+		return c.recordsResponse("jobs", jobs, lastField, visibility.Milliseconds())
+	}
+	// appendPage removes the n converted jobs, and ends the body after the last.
+	appendPage := func(dst []byte) []byte {
+		dst = append(dst, bytes.Join(jobs[:n], []byte(","))...)
+		clear(jobs[:n])
+		if jobs = jobs[n:]; len(jobs) == 0 {
+			dst = fmt.Appendf(dst, "],"+lastField+"}\n", visibility.Milliseconds())
+		}
+		_ = c.chargeQuota(metadata.ConsumerByteRate, len(dst)) // it rejects the next request
+		return dst
+	}
+	next := func() []byte {
+		if len(jobs) == 0 || c.ctx.Err() != nil {
+			return nil
+		}
+		c.s.memory.Resize(&c.memory, pageBytes) // for the jobs that are left
+		n, _ = c.applyEncoding(e, jobs)
+		page := appendPage([]byte(","))
+		c.s.memory.Resize(&c.memory, pageBytes+int64(cap(page)))
+		return page
+	}
+	return response{status: http.StatusOK, body: appendPage([]byte(`{"jobs":[`)), nextPart: next}
 }
 
 // fieldsInBase64 replaces each field name in the output of encodeRecord with name_base64.

@@ -17,7 +17,7 @@ func FuzzBase64Encoding(f *testing.F) {
 			Value []byte `json:"value_base64"`
 		}
 		records := [][]byte{encodeRecord(0, &recordbatch.Record{Key: key, Value: value}), value}
-		_ = new(call).applyEncoding(base64Encoding, records)
+		_, _ = new(call).applyEncoding(base64Encoding, records)
 		var got fields
 		if err := json.Unmarshal(records[0], &got); err != nil || !reflect.DeepEqual(got, fields{key, value}) {
 			t.Errorf("got %s, %v", records[0], err)

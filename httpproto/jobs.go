@@ -63,7 +63,7 @@ func describeJob(c *call) (response, error) {
 			HTTP: errcode.HTTP{Status: http.StatusNotFound, Code: "not_found"}, message: errcode.ClientMessage(queue.ErrNoJob),
 		}
 	}
-	if err := c.applyEncoding(form, res.Records); err != nil {
+	if _, err := c.applyEncoding(form, res.Records); err != nil {
 		return response{}, err
 	}
 	_ = c.chargeQuota(metadata.ConsumerByteRate, len(res.Records[0])) // it rejects the next request

@@ -69,14 +69,18 @@ func (c *call) listQueue(name string, op operation) (response, error) {
 			partition, op.Offset = partition+1, 0
 		}
 	}
-	if err := c.applyEncoding(form, items); err != nil {
+	n, err := c.applyEncoding(form, items)
+	if err == nil && n < len(items) {
+		partition, op.Offset, err = positionOf(items[n])
+	}
+	if err != nil {
 		return response{}, err
 	}
 	next := "null"
 	if int(partition) < len(t.Partitions) {
 		next = fmt.Sprintf(`"%d:%d"`, partition, op.Offset)
 	}
-	return c.recordsResponse(name, items, `"next":%s`, next), nil
+	return c.recordsResponse(name, items[:n], `"next":%s`, next), nil
 }
 
 // inPartition names the partition of an error, so that a client can continue with the next one.

@@ -50,9 +50,12 @@ const (
 	opDeleteSchedule
 	opGetSchedule
 	opListSchedules
+	opFindIDs // returns the outcomes of the IDs that are stored, and stores nothing
 )
 
-func (k opKind) publishes() bool { return k == opPublish || k == opAdmit || k == opPublishAdmitted }
+func (k opKind) publishes() bool {
+	return k == opPublish || k == opAdmit || k == opPublishAdmitted || k == opFindIDs
+}
 
 // operation is the part of a request that one leader runs. Each kind uses only some of the fields.
 type operation struct {
@@ -156,7 +159,7 @@ func (s *Server) authorize(client *auth.Identity, op *operation) error {
 		kind = opCancel // it reveals only a timestamp, and is a part of a cancellation
 	}
 	switch kind {
-	case opPublish, opAdmit, opPublishAdmitted, opPutSchedule, opDeleteSchedule:
+	case opPublish, opAdmit, opPublishAdmitted, opFindIDs, opPutSchedule, opDeleteSchedule:
 		action, allowed = auth.StreamPublish, g.AllowedTopic(auth.KafkaWrite, op.Namespace, op.Name)
 	case opRead, opAwaitRecord, opOffsets, opGetSchedule, opListSchedules:
 		action, allowed = auth.StreamSubscribe, g.AllowedTopic(auth.KafkaRead, op.Namespace, op.Name)
@@ -330,11 +333,12 @@ func (s *Server) execute(ctx context.Context, req *request) (result, error) {
 	switch op.Kind {
 	case opAdmit:
 		return result{}, shard.CheckAdmission()
-	case opPublish, opPublishAdmitted:
+	case opPublish, opPublishAdmitted, opFindIDs:
 		caller := &broker.Caller{Tenant: req.Tenant, Incarnation: req.Incarnation, Principal: req.Principal}
 		offset, timestampMs, outcomes, err := s.opts.Router.PublishLocally(ctx, caller, shard, op.Batch, op.PayloadBytes,
 			route.PublishRules{
 				RequireInSync: true, Admitted: op.Kind == opPublishAdmitted, KeepTimestamps: op.KeepTimestamps, IDs: op.IDs,
+				FindOnly: op.Kind == opFindIDs,
 			})
 		return result{Offset: offset, TimestampMs: timestampMs, Published: outcomes}, err
 	case opRead:

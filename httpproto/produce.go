@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"errors"
 	"math/rand/v2"
 	"mime"
 	"net/http"
@@ -44,7 +45,11 @@ type newRecord struct {
 	givenMs    int64  // the timestamp that the sender has chosen, or 0
 	// source is the input from which a schema has encoded value, or nil. A repeat of the ID must have the same one.
 	source []byte
+	// encodeErr is why source has no value. It rejects the record unless that is a repeat.
+	encodeErr error
+	index     int // in the request
 
+	found       bool // findOriginals has set the outcome
 	duplicate   bool
 	offset      ids.Offset // NoOffset in a topic that is only in memory
 	timestampMs int64      // 0 if unknown
@@ -73,6 +78,9 @@ func produceOne(c *call) (response, error) {
 	r, err := c.recordInQuery()
 	if err == nil {
 		err = c.encodeBody(&op, r) // first, because a write that is rejected must not leave a topic behind
+	}
+	if err != nil && r != nil && r.source != nil && c.mayBeRepeat(&op) {
+		r.encodeErr, err = err, nil // the schema may have changed since the original was stored
 	}
 	if err != nil {
 		return response{}, err
@@ -215,57 +223,108 @@ func (c *call) anyPartition(t *metadata.Topic) int32 {
 // publish stores the records and sets their outcomes. Those of one partition keep their order. After an error, it has
 // stored none.
 func (c *call) publish(op operation, t *metadata.Topic, records []*newRecord) error {
-	byPartition, total, stored := map[int32][]*newRecord{}, 0, recordbatch.HeaderSize
-	nowMs := c.s.opts.ClusterNow().UnixMilli()
-	// A leader of 0.3.0 would reject operation.KeepTimestamps.
-	keepsTimestamps := c.s.opts.Broker.Image().MetadataVersion() >= metadata.MetadataV3 && !t.Config.LogAppendTime
-	for i, r := range records {
-		if !keepsTimestamps {
-			r.givenMs = 0
-		}
-		if err := r.check(t, nowMs); err != nil {
-			reason := strings.TrimPrefix(errcode.ClientMessage(err), "record 0: ") // times are checked in a batch of one
-			return errcode.Newf(errcode.Of(err), "record %d: %s", i, reason)
-		}
-		stored += r.maxStoredBytes()
-		byPartition[r.partition], total = append(byPartition[r.partition], r), total+r.payloadBytes()
-	}
 	// Reading the body may have taken long.
 	if err := cmp.Or(c.reauthorize(&op), c.chargeQuota(metadata.ProducerByteRate, 0)); err != nil {
 		return err
 	}
-	// A single record batch is accepted or rejected as a whole anyway.
-	hasTooManyIDs := records[0].id != "" && len(records) > broker.MaxIDsPerPublication
-	if len(byPartition) > 1 || stored > batchLimit(t) || hasTooManyIDs {
-		if err := c.checkSchemaIDs(t, records); err != nil {
-			return err
+	// A leader of 0.3.0 would reject operation.KeepTimestamps.
+	keepsTimestamps := c.s.opts.Broker.Image().MetadataVersion() >= metadata.MetadataV3 && !t.Config.LogAppendTime
+	for i, r := range records {
+		r.index = i
+		if !keepsTimestamps {
+			r.givenMs = 0
 		}
-		switch err := c.admit(op, byPartition); {
-		case err == nil:
-			op.Kind = opPublishAdmitted
-		case errcode.ClientMessage(err) == errcode.ClientMessage(route.ErrMalformed):
-			// A leader runs a version without opAdmit, so each part is checked as it is written.
-		case errcode.Of(err).HTTP() == errcode.HTTPOutcomeUnknown:
-			return errcode.New(errcode.NotReady, "nothing was stored, because the leader of a partition did not respond")
-		default:
-			return err
+	}
+	hasIDs := records[0].id != ""
+	byPartition, err := c.prepare(&op, t, records, !hasIDs)
+	// A rejection means that the records are not stored, so it must not be for a repeat. If a leader is unavailable,
+	// the sender tries again anyway.
+	if hasIDs && err != nil && !isLeaderUnavailable(err) {
+		if err = c.findOriginals(op, records); err == nil {
+			byPartition, err = c.prepare(&op, t, records, true)
 		}
+	}
+	if err != nil {
+		return err
+	}
+	total := 0
+	for _, r := range records {
+		total += r.payloadBytes()
 	}
 	_ = c.chargeQuota(metadata.ProducerByteRate, total) // it rejects the next request
-	if len(byPartition) == 1 {
-		c.publishInOrder(op, batchLimit(t), records)
-		return nil
-	}
+	forEachPartition(byPartition, func(list []*newRecord) { c.publishInOrder(op, batchLimit(t), list) })
+	return nil
+}
+
+func isLeaderUnavailable(err error) bool {
+	kind := errcode.Of(err)
+	return kind.HTTP().Status == http.StatusServiceUnavailable && kind != errcode.Overloaded
+}
+
+// forEachPartition calls f concurrently, and waits for all calls.
+func forEachPartition(byPartition map[int32][]*newRecord, f func([]*newRecord)) {
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentOperations)
 	for _, list := range byPartition {
+		if len(byPartition) == 1 {
+			f(list)
+			return
+		}
 		group.Go(func() error {
-			c.publishInOrder(op, batchLimit(t), list)
+			f(list)
 			return nil
 		})
 	}
-	return group.Wait()
+	_ = group.Wait() // no call fails
 }
+
+// prepare groups the records that were not found, and checks that all of them can be stored. It may set op.Kind. A
+// rejection for a schema ID is counted only if isFinal.
+func (c *call) prepare(
+	op *operation, t *metadata.Topic, records []*newRecord, isFinal bool,
+) (map[int32][]*newRecord, error) {
+	byPartition, stored := map[int32][]*newRecord{}, recordbatch.HeaderSize
+	nowMs := c.s.opts.ClusterNow().UnixMilli()
+	for i, r := range records {
+		if r.found {
+			continue
+		}
+		if r.encodeErr != nil {
+			return nil, r.encodeErr
+		}
+		if err := r.check(t, nowMs); err != nil {
+			reason := strings.TrimPrefix(errcode.ClientMessage(err), "record 0: ") // times are checked in a batch of one
+			return nil, errcode.Newf(errcode.Of(err), "record %d: %s", i, reason)
+		}
+		stored += r.maxStoredBytes()
+		byPartition[r.partition] = append(byPartition[r.partition], r)
+	}
+	// A leader accepts or rejects a single record batch as a whole, but validates records with IDs one by one.
+	hasIDs := records[0].id != ""
+	isSplit := len(byPartition) > 1 || stored > batchLimit(t) || hasIDs && len(records) > broker.MaxIDsPerPublication
+	if isSplit || hasIDs && len(records) > 1 {
+		if err := c.checkSchemaIDs(t, records, isFinal); err != nil {
+			return nil, err
+		}
+	}
+	if !isSplit {
+		return byPartition, nil
+	}
+	switch err := c.admit(*op, byPartition); {
+	case err == nil:
+		op.Kind = opPublishAdmitted
+	case errcode.ClientMessage(err) == errcode.ClientMessage(route.ErrMalformed):
+		// A leader runs a version without opAdmit, so each part is checked as it is written.
+	case errcode.Of(err).HTTP() == errcode.HTTPOutcomeUnknown:
+		return nil, errLeaderSilent
+	default:
+		return nil, err
+	}
+	return byPartition, nil
+}
+
+var errLeaderSilent = errcode.New(errcode.NotReady,
+	"nothing was stored, because the leader of a partition did not respond")
 
 // check returns the error with which a leader would reject r.
 func (r *newRecord) check(t *metadata.Topic, nowMs int64) error {
@@ -366,6 +425,10 @@ func (c *call) publishOneBatch(op operation, records []*newRecord, size int) {
 				r.timestampMs = res.TimestampMs
 			}
 		}
+		// The leader knows only the index in this batch.
+		if e, ok := errors.AsType[*errcode.RecordError](r.err); ok && e.Index >= 0 && int(e.Index) < len(records) {
+			r.err = &errcode.RecordError{Code: e.Code, Index: int32(records[e.Index].index), Text: e.Text}
+		}
 	}
 }
 
@@ -462,9 +525,8 @@ const confluentFailure, confluentRetriable = 50002, 50003
 
 // batchResponse has the status 200 only if every record was stored, because many senders check nothing else.
 func (c *call) batchResponse(records []*newRecord, isConfluent bool) (response, error) {
-	if !slices.ContainsFunc(records, func(r *newRecord) bool { return r.err == nil }) {
-		unknown := func(r *newRecord) bool { return errcode.Of(r.err).HTTP() == errcode.HTTPOutcomeUnknown }
-		return response{}, records[max(slices.IndexFunc(records, unknown), 0)].err
+	if err := batchError(records); err != nil {
+		return response{}, err
 	}
 	resp, body := response{status: http.StatusOK}, append(make([]byte, 0, positionBytes*(1+len(records))), '{')
 	if slices.ContainsFunc(records, func(r *newRecord) bool { return r.err != nil }) {
@@ -483,6 +545,33 @@ func (c *call) batchResponse(records []*newRecord, isConfluent bool) (response, 
 	}
 	resp.body = append(body, "}\n"...)
 	return resp, nil
+}
+
+// batchError returns the error for a whole batch, or nil if the sender needs the outcome of each record.
+func batchError(records []*newRecord) error {
+	var unknown, invalid error
+	hasDuplicate := false
+	for _, r := range records {
+		switch status := errcode.Of(r.err).HTTP(); {
+		case r.err == nil && !r.duplicate:
+			return nil
+		case r.err == nil:
+			hasDuplicate = true
+		case status == errcode.HTTPOutcomeUnknown:
+			unknown = cmp.Or(unknown, r.err)
+		case status.Status == http.StatusBadRequest, status.Status == http.StatusRequestEntityTooLarge:
+			invalid = cmp.Or(invalid, r.err)
+		}
+	}
+	switch {
+	case !hasDuplicate:
+		return cmp.Or(unknown, invalid, records[0].err)
+	case unknown != nil:
+		return nil
+	default:
+		// This request has stored nothing, and a repeat would fail in the same way.
+		return invalid
+	}
 }
 
 type recordResult struct {

@@ -142,8 +142,7 @@ func claimJobs(c *call) (response, error) {
 		case len(res.Records) == 0 && (lasting >= 0 || allFailed):
 			return response{}, route.WithoutRedirect(res.Outcomes[max(lasting, 0)].Err)
 		default:
-			_ = c.applyEncoding(req.Encoding, res.Records) // the jobs are claimed, so the worker needs their receipts
-			return c.recordsResponse("jobs", res.Records, `"visibility_ms":%d`, res.Duration.Milliseconds()), nil
+			return c.claimResponse(req.Encoding, res.Records, res.Duration), nil
 		}
 	}
 }

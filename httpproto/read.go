@@ -91,12 +91,16 @@ func readRecords(c *call) (response, error) {
 		if len(res.Records) > 0 || !time.Now().Before(deadline) ||
 			!c.await(operation{Kind: opAwaitRecord, Namespace: op.Namespace, Name: op.Name, Topic: op.Topic, Offset: op.Offset},
 				c.leadersOf(op.Topic, partition), round, time.Until(deadline)) {
-			if err := c.applyEncoding(form, res.Records); err != nil {
+			n, err := c.applyEncoding(form, res.Records)
+			if err == nil && n < len(res.Records) {
+				_, op.Offset, err = positionOf(res.Records[n]) // the token also covers a lower offset
+			}
+			if err != nil {
 				return response{}, err
 			}
 			next := cursor{cursorPosition{op.Topic, topicChecksum(&op), partition, op.Offset}, op.History}
-			return c.recordsResponse("records", res.Records, `"next_offset":%d,"end_offset":%d,"cursor":"%s"`,
-				res.Offset, res.End, next), nil
+			return c.recordsResponse("records", res.Records[:n], `"next_offset":%d,"end_offset":%d,"cursor":"%s"`,
+				op.Offset, res.End, next), nil
 		}
 		if err := c.reauthorize(&op); err != nil {
 			return response{}, err

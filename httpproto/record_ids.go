@@ -1,11 +1,14 @@
 package httpproto
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 )
@@ -79,6 +82,75 @@ func (c *call) identifyBatch(t *metadata.Topic, records []*newRecord) (key strin
 		}
 	}
 	return key, err
+}
+
+// mayBeRepeat reports whether the request has an idempotency key, and its topic may exist.
+func (c *call) mayBeRepeat(op *operation) bool {
+	if c.r.Header[idempotencyHeader] == nil {
+		return false
+	}
+	t, err := findFresh(c, func(m *metadata.Image) *metadata.Topic {
+		return m.Topic(c.client.Tenant, op.Namespace, op.Name)
+	})
+	return t != nil || err != nil
+}
+
+// findOriginals sets the outcome of each record whose ID is stored. It stores nothing. Only records with IDs reach it,
+// so the cluster has the metadata version that opFindIDs requires.
+func (c *call) findOriginals(op operation, records []*newRecord) (failure error) {
+	op.Kind = opFindIDs
+	byPartition := map[int32][]*newRecord{}
+	for _, r := range records {
+		byPartition[r.partition] = append(byPartition[r.partition], r)
+	}
+	var mu sync.Mutex
+	forEachPartition(byPartition, func(list []*newRecord) {
+		for chunk := range slices.Chunk(list, broker.MaxIDsPerPublication) {
+			if err := c.findInPartition(op, chunk); err != nil {
+				mu.Lock()
+				failure = cmp.Or(failure, err)
+				mu.Unlock()
+				return
+			}
+		}
+	})
+	if failure != nil && errcode.Of(failure).HTTP() == errcode.HTTPOutcomeUnknown {
+		return errLeaderSilent
+	}
+	return failure
+}
+
+// findInPartition runs one opFindIDs. It sends placeholders, because the leader could reject the real records.
+func (c *call) findInPartition(op operation, records []*newRecord) (err error) {
+	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{})
+	nowMs := c.s.opts.ClusterNow().UnixMilli()
+	for range records {
+		b.Append(nowMs, []byte{0}, nil) // a compacted topic requires a key
+	}
+	if op.Batch, err = b.Build(); err != nil {
+		return err
+	}
+	op.IDs = recordIDs(records)
+	// The identity of an error is lost between nodes.
+	isNew := func(err error) bool { return errcode.Of(err) == errcode.Of(broker.ErrIDNotFound) }
+	res, err := c.run(records[0].partition, op)
+	switch {
+	case isNew(err): // none was found
+		return nil
+	case err != nil:
+		return err
+	case len(res.Published) != len(records):
+		return errNoResponse
+	}
+	for i, o := range res.Published {
+		switch r := records[i]; {
+		case o.Duplicate, errcode.Of(o.Err) == errcode.IDReused:
+			r.found, r.err, r.offset, r.timestampMs, r.duplicate = true, o.Err, o.Offset, o.TimestampMs, o.Duplicate
+		case !isNew(o.Err):
+			return o.Err
+		}
+	}
+	return nil
 }
 
 // recordIDs returns the value for operation.IDs.

@@ -21,10 +21,8 @@ import (
 	"github.com/felixlog/felix/schemas/serde"
 )
 
-// maxDecodedResponseBytes limits the JSON of all values in a response. A schema can expand a few bytes to megabytes.
+// maxDecodedResponseBytes limits the JSON of all values in a page. A schema can expand a few bytes to megabytes.
 const maxDecodedResponseBytes = maxRecordBytes
-
-var errResponseFull = errors.New("the values of this response exceed 16 MiB of JSON: request fewer records")
 
 // openSubject sets c.subject to that for the values of op's topic, if the client may read it.
 func (c *call) openSubject(op *operation) error {
@@ -88,12 +86,12 @@ func (c *call) encodeBody(op *operation, r *newRecord) error {
 		return err
 	}
 	message := c.query.Get("message")
-	if r.value, err = c.subject.Encode(c.ctx, version, body, message); err != nil {
-		return conversionError(err)
-	}
 	// JSON has no zero byte, so no other body and message have the same source.
 	if r.source = body; message != "" {
 		r.source = slices.Concat(body, []byte{0}, []byte(message))
+	}
+	if r.value, err = c.subject.Encode(c.ctx, version, body, message); err != nil {
+		return conversionError(err)
 	}
 	if len(r.value) > len(body) { // the schema has added defaults
 		return c.reserve(len(r.value))
@@ -102,13 +100,19 @@ func (c *call) encodeBody(op *operation, r *newRecord) error {
 }
 
 // checkSchemaIDs returns the error with which a leader would reject one of the records, with its index in the request.
-func (c *call) checkSchemaIDs(t *metadata.Topic, records []*newRecord) error {
+// It counts a rejection if isFinal.
+func (c *call) checkSchemaIDs(t *metadata.Topic, records []*newRecord, isFinal bool) error {
 	if !t.Config.ValidatesSchemas() {
 		return nil
 	}
 	list := make([]broker.NewRecord, len(records))
 	for i, r := range records {
-		list[i] = broker.NewRecord{Key: r.key, Value: r.value, Headers: r.headers}
+		if !r.found { // otherwise it stays null, which is valid
+			list[i] = broker.NewRecord{Key: r.key, Value: r.value, Headers: r.headers}
+		}
+	}
+	if !isFinal {
+		return c.s.opts.Broker.Schemas().Peek(t, list...)
 	}
 	return c.s.opts.Broker.Schemas().Check(t, list...)
 }
@@ -129,11 +133,13 @@ func conversionError(err error) error {
 	return errcode.New(kind, err.Error())
 }
 
-// decodeValues replaces the value of each record with its JSON, or with base64 and a schema_error. It returns the first
-// of those errors that is temporary.
-func (c *call) decodeValues(records [][]byte) (temporary error) {
+// decodeValues replaces the values of the first n records with their JSON, or with base64 and a schema_error. It stops
+// before a record that exceeds a limit only because of the earlier ones, and so never before the first. It also returns
+// the first of the schema errors that is temporary.
+func (c *call) decodeValues(records [][]byte) (n int, temporary error) {
+	c.subject.NextPage()
 	decodedBytes, reservedBytes := 0, httpserver.SmallBytes
-	var stopped error // why no more values are decoded
+	var noMemory error // every further value would wait as long
 	for i, record := range records {
 		v, found := findValue(record)
 		if !found {
@@ -141,16 +147,23 @@ func (c *call) decodeValues(records [][]byte) (temporary error) {
 		}
 		var json []byte
 		var id int
-		err := stopped
+		err := noMemory
 		if err == nil {
 			json, id, err = c.subject.Decode(c.ctx, v.data, schemaHeader(v.after))
 		}
-		if decodedBytes += len(json); decodedBytes > maxDecodedResponseBytes {
-			stopped, err = errResponseFull, errResponseFull
-		} else if decodedBytes > reservedBytes && stopped == nil {
+		decodedBytes += len(json)
+		isFull := errors.Is(err, serde.ErrPageFull) || decodedBytes > maxDecodedResponseBytes
+		if isFull && i > 0 {
+			return i, temporary
+		}
+		if decodedBytes > reservedBytes && noMemory == nil {
 			more := max(decodedBytes-reservedBytes, min(reservedBytes, pageBytes))
-			stopped = c.reserveMore(copies * int64(more))
-			reservedBytes, err = reservedBytes+more, stopped
+			if i == 0 {
+				noMemory = c.reserveMore(copies * int64(more))
+			} else if !c.s.memory.TryAcquire(&c.memory, copies*int64(more)) {
+				return i, temporary
+			}
+			reservedBytes, err = reservedBytes+more, noMemory
 		}
 		switch {
 		case err == nil:
@@ -164,7 +177,7 @@ func (c *call) decodeValues(records [][]byte) (temporary error) {
 		}
 		records[i] = v.withError(err)
 	}
-	return temporary
+	return len(records), temporary
 }
 
 // valueField is a value in the output of encodeRecord, with the text around its field.

@@ -79,11 +79,16 @@ func TestValuesAreNotDecodedWithoutMemory(t *testing.T) {
 			records[i] = encodeRecord(0, &recordbatch.Record{Value: r.value})
 		}
 		start := time.Now()
-		if err := c.decodeValues(records); errcode.Of(err) != errcode.Overloaded || time.Since(start) != memoryWait {
+		n, err := c.decodeValues(records)
+		if err != nil || n == 0 || n == len(records) || time.Since(start) != 0 || !bytes.Contains(records[n-1], []byte("value_json")) {
+			t.Fatalf("the page has %d records and the error %v", n, err)
+		}
+		c.s.memory.TryAcquire(&c.memory, conversionMemory-1-c.memory.Bytes())
+		if _, err := c.decodeValues(records[n:]); errcode.Of(err) != errcode.Overloaded || time.Since(start) != memoryWait {
 			t.Errorf("got %v after %v", err, time.Since(start))
 		}
-		if !bytes.Contains(records[0], []byte("value_json")) || !bytes.Contains(records[9], []byte("schema_error")) {
-			t.Errorf("got %.200s and %.200s", records[0], records[9])
+		if !bytes.Contains(records[9], []byte("schema_error")) {
+			t.Errorf("got %.200s", records[9])
 		}
 	})
 }

@@ -288,6 +288,8 @@ type response struct {
 	body        []byte
 	etag        string
 	retryAfter  time.Duration
+	// nextPart, if not nil, returns the next part of the body, or nil after the last.
+	nextPart func() []byte
 }
 
 // These header values are shared by all responses, and must not be modified.
@@ -309,10 +311,18 @@ func (s *Server) respond(w http.ResponseWriter, operation string, resp response)
 	}
 	if resp.status != http.StatusNoContent && resp.status != http.StatusNotModified {
 		h["Content-Type"] = []string{cmp.Or(resp.contentType, "application/json")}
-		h["Content-Length"] = []string{strconv.Itoa(len(resp.body))}
+		if resp.nextPart == nil {
+			h["Content-Length"] = []string{strconv.Itoa(len(resp.body))}
+		}
 	}
 	w.WriteHeader(resp.status)
-	_, _ = w.Write(resp.body) // fails only if the client has left
+	for len(resp.body) > 0 {
+		// A write fails only if the client has left.
+		if _, err := w.Write(resp.body); err != nil || resp.nextPart == nil {
+			return
+		}
+		resp.body = resp.nextPart()
+	}
 }
 
 // apiError is an error as the client gets it.

@@ -63,3 +63,29 @@ func TestWriteWithAnInvalidSchemaIDStoresNothing(t *testing.T) {
 		c.via[2].Expect(200, "", "POST /topics/t/records?tombstone=true", "")
 	})
 }
+
+func TestOnlyTheNewRecordsOfABatchAreValidated(t *testing.T) {
+	testHTTP(t, 3, func(t *testing.T, c *httpCluster) {
+		valid := prefixed(c.register("t-value", "AVRO", saleV1), "\x06tea")
+		c.createTopic("t", 2)
+		record := func(id string, partition int, value string) string {
+			return fmt.Sprintf(`{"id":%q,"partition":%d,"value_base64":%q}`, id, partition, inBase64(value))
+		}
+		batch := func(records ...string) string { return `{"records":[` + strings.Join(records, ",") + `]}` }
+		old0, old1 := record("a", 0, "old"), record("b", 1, strings.Repeat("old", 1000))
+		c.via[0].Expect(200, "", writeBatch, batch(old0, old1))
+		c.setConfig("confluent.value.schema.validation", "true")
+		c.setConfig("max.message.bytes", "1000")
+		for i, via := range c.via {
+			if got := via.Expect(200, "", writeBatch, batch(old0, old1)); strings.Count(got.Body, `"duplicate":true`) != 2 {
+				t.Errorf("got %s", got.Body)
+			}
+			fresh := record(fmt.Sprint("new", i), 0, valid)
+			via.Expect(400, "record 1: the value has no schema ID", writeBatch, batch(old0, record("c", 0, "bad")))
+			via.Expect(400, "record 3: the value has no schema ID", writeBatch, batch(old0, old1, fresh, record("c", 1, "bad")))
+			via.Expect(200, `"duplicate":false`, writeBatch, batch(old0, fresh))
+			via.Expect(400, "record 1: the value has no schema ID", writeBatch, batch(fresh, record("c", 0, "bad")))
+		}
+		c.expectRecords(5)
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -135,6 +136,18 @@ func TestRepeatedJSONIsADuplicateAfterLatestHasChanged(t *testing.T) {
 		c.via[0].Expect(200, `"offset":1`, writeJSON, tea)
 		c.via[0].Expect(200, `"schema_id":2,"value_json":{"item":"tea","cups":1}`, readJSON, "")
 
+		const write, withCups = "POST /topics/cups/records?schema=latest", `{"item":"tea","cups":2}`
+		c.register("cups-value", "AVRO", saleV2)
+		c.via[0].Expect(400, "item", write, `{"item":7}`, key)
+		c.via[0].Expect(404, "does not exist", "GET /topics/cups/partitions", "")
+		c.via[0].Expect(200, `"duplicate":false`, write, withCups, key)
+		c.register("cups-value", "AVRO", saleV1)
+		time.Sleep(serde.CacheTTL)
+		c.via[0].Expect(200, `"duplicate":true`, write, withCups, key)
+		c.via[0].Expect(400, "cups", write, withCups, key+"2")
+		c.via[0].Expect(400, "cups", write, withCups)
+		c.via[0].Expect(200, `"next_offset":1,`, "GET /topics/cups/partitions/0/records", "")
+
 		c.register("sales-value", "PROTOBUF", saleProto)
 		c.via[0].Expect(200, "", "POST /topics/sales/records?schema=1&message=Sale", tea, key)
 		c.via[0].Expect(422, "id_reused", "POST /topics/sales/records?schema=1&message=Refund", tea, key)
@@ -208,13 +221,44 @@ func TestThousandsOfUnknownIDsDoNotKeepKnownOnesFromBeingDecoded(t *testing.T) {
 		}
 		c.createTopic("jobs", 1)
 		c.via[0].Expect(200, "", "POST /topics/jobs/batch", batchOf(append(values, known)...))
-		for _, from := range []string{"0", "1000"} {
-			body := c.via[0].Expect(200, `"value_json":`+tea, readJSON+"&limit=1000&from="+from, "").Body
-			if n := strings.Count(body, "has no schema"); n > serde.MaxLookups || n+strings.Count(body, "too many schemas") != 999 {
-				t.Errorf("from %s: %d IDs were looked up: %.500s", from, n, body)
+		var all string
+		for _, page := range c.readPages(readJSON+"&limit=1000", "earliest", 2000) {
+			if n := strings.Count(page, "has no schema"); n > serde.MaxLookups {
+				t.Errorf("%d IDs were looked up for one page", n)
 			}
+			all += page
+		}
+		if decoded, unknown := strings.Count(all, `"value_json":`+tea), strings.Count(all, "has no schema"); decoded != 2 || unknown != 1998 {
+			t.Errorf("got %d decoded values and %d unknown IDs", decoded, unknown)
 		}
 	})
+}
+
+// readPages follows the cursors of a read or a listing, and checks that it returns the offsets below end in order.
+func (c *httpCluster) readPages(request, from string, end int) (bodies []string) {
+	c.t.Helper()
+	for next := 0; next < end; {
+		body := c.via[0].Expect(200, "", request+"&from="+from, "").Body
+		var page struct {
+			Records, Jobs []testhttp.Record
+			DeadLetters   []testhttp.Record `json:"dead_letters"`
+			NextOffset    int               `json:"next_offset"`
+			Cursor, Next  string
+		}
+		c.must(json.Unmarshal([]byte(body), &page))
+		records := slices.Concat(page.Records, page.Jobs, page.DeadLetters)
+		for _, r := range records {
+			if r.Offset != next {
+				c.t.Fatalf("%s: got the offset %d, want %d", request, r.Offset, next)
+			}
+			next++
+		}
+		if len(records) == 0 || page.Cursor != "" && page.NextOffset != next {
+			c.t.Fatalf("%s: %d records end at %d, with the next_offset %d", request, len(records), next, page.NextOffset)
+		}
+		bodies, from = append(bodies, body), page.Cursor+page.Next
+	}
+	return bodies
 }
 
 func TestJSONRequiresPermissionOnTheSubjectAndItsReferences(t *testing.T) {
@@ -292,11 +336,21 @@ func TestHostileSchemasFailOnlyTheirOwnValues(t *testing.T) {
 			strings.Repeat("n", 500)+`","type":"null"}]}}`)
 		elements := func(n int64) string { return prefixed(id, string(binary.AppendVarint(nil, n))+"\x00") }
 		c.via[0].Expect(200, "", "POST /topics/jobs/batch", batchOf(elements(1<<40), elements(12000), elements(12000), elements(12000), elements(1)))
-		body := c.via[0].Expect(200, "cannot decode the value: too large", readJSON, "").Body
-		if strings.Count(body, `"value_json"`) != 2 || strings.Count(body, "exceed 16 MiB") != 2 {
-			t.Errorf("got %d bytes, which end with %s", len(body), body[max(0, len(body)-500):])
+		// Together the valid values exceed a page, but none may be reported as undecodable.
+		expectDecoded := func(name string, wantPages int, pages ...string) {
+			t.Helper()
+			all := strings.Join(pages, "")
+			decoded, failed := strings.Count(all, `"value_json"`), strings.Count(all, `"schema_error"`)
+			if len(pages) != wantPages || decoded != 4 || failed != 1 || !strings.Contains(pages[0], "cannot decode the value: too large") {
+				t.Errorf("%s: got %d pages, %d values and %d errors", name, len(pages), decoded, failed)
+			}
 		}
-		c.via[0].Expect(200, `"value_json"`, readJSON+"&from=3", "")
+		expectDecoded("read", 2, c.readPages(readJSON, "earliest", 5)...)
+		claim := c.via[0].Expect(200, `],"visibility_ms":600000}`, jobsQueue+"claim", `{"encoding":"json","count":5,"visibility_ms":600000}`)
+		expectDecoded("claim", 1, claim.Body)
+		expectDecoded("jobs", 2, c.readPages("GET /topics/jobs/queues/q/jobs?encoding=json", "0:0", 5)...)
+		c.via[0].Expect(200, `"failed":[]`, jobsQueue+"reject", receipts(claim.Records()...)+"}")
+		expectDecoded("dead letters", 2, c.readPages("GET /topics/jobs/queues/q/dead-letters?encoding=json", "0:0", 5)...)
 	})
 }
 

@@ -26,9 +26,12 @@ var (
 	ErrUnknownSchema = errors.New("unknown schema")
 	// ErrDenied is wrapped if the registry has rejected the user.
 	ErrDenied = errors.New("the schema registry has denied access")
+	// ErrPageFull is wrapped if Decode has not tried a value, because earlier ones have used up a limit. The first value
+	// after NextPage never gets it.
+	ErrPageFull = errors.New("the page of values is full")
 
-	errTooManySchemas = errors.New("the values of this response name too many schemas: request fewer records")
-	errTooManyErrors  = errors.New("too many other values of this response have failed: request fewer records")
+	errTooManySchemas = fmt.Errorf("%w: they name too many schemas", ErrPageFull)
+	errTooManyErrors  = fmt.Errorf("%w: too many have failed", ErrPageFull)
 )
 
 // Subject converts the values of one request, with the schemas of only one subject. All its exported fields are
@@ -81,7 +84,7 @@ func (s *Subject) Encode(ctx context.Context, version int, json []byte, message 
 }
 
 // Decode converts a value to JSON, and returns the ID of its schema. header is the record's last ValueHeader, or nil.
-// Over all calls, MaxLookups and MaxWait limit the lookups, and MaxWait also the time for values that fail.
+// For each page, MaxLookups and MaxWait limit the lookups, and MaxWait also the time for values that fail.
 func (s *Subject) Decode(ctx context.Context, data, header []byte) (json []byte, id int, err error) {
 	if len(data)+len(header) > MaxPayloadBytes {
 		return nil, 0, fmt.Errorf("the value is %w to decode: the limit is 1 MiB", format.ErrTooLarge)
@@ -99,6 +102,9 @@ func (s *Subject) Decode(ctx context.Context, data, header []byte) (json []byte,
 		return nil, 0, s.decodesErr
 	}
 	schema, err := s.lookUp(ctx, key)
+	if errors.Is(err, ErrPageFull) {
+		return nil, 0, err // the next page looks the ID up
+	}
 	if err != nil {
 		if s.failedIDs == nil {
 			s.failedIDs = map[string]error{}
@@ -119,6 +125,17 @@ func (s *Subject) Decode(ctx context.Context, data, header []byte) (json []byte,
 		return nil, 0, fmt.Errorf("schema %d cannot decode the value: %w", schema.id, err)
 	}
 	return json, schema.id, nil
+}
+
+// NextPage renews the limits of Decode. It keeps an outage, for which every page would wait again.
+func (s *Subject) NextPage() {
+	s.lookups, s.lookupTime, s.failureTime = 0, 0, 0
+	if errors.Is(s.lookupsErr, ErrPageFull) {
+		s.lookupsErr = nil
+	}
+	if errors.Is(s.decodesErr, ErrPageFull) {
+		s.decodesErr = nil
+	}
 }
 
 func (s *Subject) key() cacheKey {

@@ -225,6 +225,10 @@ func TestLookupsOfOneRequestAreLimited(t *testing.T) {
 			}
 			_, _, err = s.Decode(t.Context(), valueOf(1), nil)
 			testutil.Must(t, err)
+			s.NextPage()
+			if _, _, err = s.Decode(t.Context(), valueOf(501), nil); !errors.Is(err, ErrUnknownSchema) {
+				t.Errorf("on the next page: got %v", err)
+			}
 		})
 	}
 }
@@ -240,6 +244,9 @@ func TestDecodingStopsAfterTooMuchTimeForFailures(t *testing.T) {
 			if _, _, err := s.Decode(t.Context(), valueOf(1), nil); !errors.Is(err, want) {
 				t.Errorf("got %v, want %v", err, want)
 			}
+			s.NextPage()
+			_, _, err := s.Decode(t.Context(), valueOf(1), nil)
+			testutil.Must(t, err)
 		}
 	})
 }
