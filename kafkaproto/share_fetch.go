@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -166,8 +167,10 @@ func (f *shareFetch) throttleTime() time.Duration {
 // fetch acquires records and waits for their delivery counts to be committed. It waits for records until wait is done.
 func (f *shareFetch) fetch(wait context.Context) {
 	// A session may have hundreds of partitions, and a few can fill the response. The others are opened when their turn
-	// comes. After an error they all are, so that a queue that could not be created does not start late.
-	f.openPollers(f.progress.failed > 0)
+	// comes. A queue that starts at the end must not be created late, so all are opened after an error, and after any
+	// change of the session: the request that has added a partition may have been throttled.
+	f.openPollers(f.progress.failed > 0 || !slices.Equal(f.progress.opened, f.assigned))
+	f.progress.opened = f.assigned
 	if !f.claim() && wait.Err() == nil {
 		f.openPollers(true)
 		f.awaitRecords(wait)

@@ -55,6 +55,8 @@ type shareSession struct {
 type shareProgress struct {
 	first  int // index of the partition to try first, so that a busy one cannot starve the others
 	failed int // number of partitions that had an error
+	// opened holds the partitions of the latest fetch, each of which has been opened at least once.
+	opened []ids.ShardID
 }
 
 // shareSessions holds a server's share sessions. mu is a leaf lock.

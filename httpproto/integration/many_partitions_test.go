@@ -85,3 +85,40 @@ func TestShareFetchOpensOnlyThePartitionsThatItNeeds(t *testing.T) {
 		}
 	})
 }
+
+func TestShareFetchStartsTheQueueOfAPartitionThatARequestWithoutRecordsHasAdded(t *testing.T) {
+	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
+		cl := c.kafka()
+		topic, err := kadm.NewClient(cl).CreateTopic(t.Context(), 4, -1, nil, "t")
+		c.must(err)
+		req := kmsg.NewPtrShareFetchRequest()
+		req.GroupID, req.MemberID, req.MaxBytes, req.ShareAcquireMode = new("q"), new("m"), 1<<20, 1
+		fetch := func(maxRecords int32, added ...int32) (acquired int) {
+			req.MaxRecords, req.Topics = maxRecords, []kmsg.ShareFetchRequestTopic{{TopicID: topic.ID}}
+			for _, p := range added {
+				req.Topics[0].Partitions = append(req.Topics[0].Partitions, kmsg.ShareFetchRequestTopicPartition{Partition: p})
+			}
+			resp, err := req.RequestWith(t.Context(), cl.SeedBrokers()[0])
+			c.must(err)
+			req.ShareSessionEpoch++
+			for _, topic := range resp.Topics {
+				for _, p := range topic.Partitions {
+					acquired += len(p.AcquiredRecords)
+				}
+			}
+			return acquired
+		}
+		other, err := kadm.NewClient(cl).CreateTopic(t.Context(), 1, -1, nil, "added")
+		c.must(err)
+		fetch(1, 0, 1, 2, 3)
+		c.via[0].Expect(200, "", "POST /topics/t/batch", `{"records":[{"partition":0},{"partition":1},{"partition":2},{"partition":3}]}`)
+		fetch(1) // the next turn is that of a busy partition, in either order of the topics
+		topic = other
+		fetch(0, 0)
+		fetch(1)
+		c.via[0].Expect(200, "", "POST /topics/added/records", "")
+		if got := fetch(10); got != 3 {
+			t.Errorf("got %d jobs, want the two that were left and the new one", got)
+		}
+	})
+}
