@@ -1,7 +1,6 @@
 package client
 
 import (
-	"maps"
 	"sync"
 	"time"
 
@@ -14,7 +13,10 @@ const (
 	lastingStreamsPerConn = 256
 	// consumerIdleTimeout is how long a named consumer keeps its connection without polling. It is the default for the
 	// longest visibility timeout.
-	consumerIdleTimeout   = 12 * time.Hour
+	consumerIdleTimeout = 12 * time.Hour
+	// consumerActiveTime is how long it counts against that connection's streams. Workers that have ended would otherwise
+	// make the client open further connections for hours.
+	consumerActiveTime    = 5 * time.Minute
 	consumerSweepInterval = time.Minute
 )
 
@@ -36,6 +38,7 @@ type namedConsumer struct {
 type consumerShare struct {
 	index    int
 	polledAt time.Time
+	counted  bool // in connShares.streams
 }
 
 // acquire returns the lowest of the indexes first, first+step and so on that has capacity. The caller must release it.
@@ -86,11 +89,13 @@ func (s *connShares) forConsumer(consumer namedConsumer) int {
 	if !known {
 		s.releaseIdleConsumersLocked(now)
 		share.index = s.acquireLocked(0, 1)
+	} else if !share.counted {
+		s.streams[share.index]++ // it must not move, so this can exceed the limit
 	}
 	if s.consumers == nil {
 		s.consumers = map[namedConsumer]consumerShare{}
 	}
-	s.consumers[consumer] = consumerShare{share.index, now}
+	s.consumers[consumer] = consumerShare{share.index, now, true}
 	return share.index
 }
 
@@ -99,11 +104,14 @@ func (s *connShares) releaseIdleConsumersLocked(now time.Time) {
 		return
 	}
 	s.sweptAt = now
-	maps.DeleteFunc(s.consumers, func(_ namedConsumer, share consumerShare) bool {
-		idle := now.Sub(share.polledAt) > consumerIdleTimeout
-		if idle {
+	for consumer, share := range s.consumers {
+		idle := now.Sub(share.polledAt)
+		if share.counted && idle > consumerActiveTime {
 			s.streams[share.index]--
+			s.consumers[consumer] = consumerShare{share.index, share.polledAt, false}
 		}
-		return idle
-	})
+		if idle > consumerIdleTimeout {
+			delete(s.consumers, consumer)
+		}
+	}
 }

@@ -36,3 +36,22 @@ func TestOnlyIdleConsumersLoseTheirConnection(t *testing.T) {
 		}
 	})
 }
+
+func TestWorkersThatHaveEndedOpenNoFurtherConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var s connShares
+		for shard := range uint32(4 * lastingStreamsPerConn) {
+			if index := s.forConsumer(namedConsumer{shard: shard}); index != 0 {
+				t.Fatalf("consumer %d is on connection %d", shard, index)
+			}
+			time.Sleep(10 * time.Second)
+		}
+		before := s.streams[0]
+		for range 2 {
+			s.forConsumer(namedConsumer{shard: 0})
+		}
+		if s.streams[0] != before+1 {
+			t.Errorf("a consumer that has returned counts %d times", s.streams[0]-before)
+		}
+	})
+}
