@@ -194,16 +194,19 @@ func (c *batchCache) decode(
 	e *batchEntry, h *recordbatch.Header, batch []byte, version log.Version,
 ) *recordbatch.Decoded {
 	// The hint is the limit for decoding, so a batch that understates its size cannot exceed the reservation.
-	maxBytes := len(batch)
+	maxBytes, scratchBytes := len(batch), 0
 	if h.Codec() != recordbatch.CodecNone {
 		hint := recordbatch.DecodedSizeHint(h.Codec(), batch[recordbatch.HeaderSize:])
 		maxBytes = int(min(hint, recordbatch.DefaultMaxDecodedBytes))
+		scratchBytes = maxBytes // the records are copied out of the decompressor's buffer
 	}
 	reserved := int64(recordbatch.DecodedBytes(h, maxBytes))
 	if !c.startDecoding(e, reserved) {
 		return nil
 	}
+	c.memory.Charge(int64(scratchBytes))
 	decoded, _ := recordbatch.Decode(batch, maxBytes) // a reader gets the records before any damage, and then the error
+	c.memory.Release(int64(scratchBytes))
 	c.finishDecoding(e, reserved, cachedBatch{decoded, version})
 	return decoded
 }
