@@ -181,6 +181,9 @@ func (j *publishJob) Reject(reason admission.Status) {
 // ChargeQuota charges the publish to its tenant's quota at most once. If the quota is exhausted, it returns the time
 // to wait.
 func (j *publishJob) ChargeQuota() (throttle time.Duration) {
+	if j.FindOnly {
+		return 0 // it stores nothing, and its debt would reject the write that it prepares
+	}
 	if j.Admitted && !j.charged {
 		j.Shard.limiters().Charge(j.Bytes, j.Records)
 		j.charged = true

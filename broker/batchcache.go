@@ -63,7 +63,7 @@ func (v Reader) ReadRecords(
 			chunks = append(chunks[:0], Chunk{Data: decoded.Batch()})
 		}
 	}
-	return chunks, decoded, nil
+	return chunks, decoded, nil //nolint:nilerr // the caller parses the batch, and reports any damage
 }
 
 // isCurrent reports whether a read of the log at from would return the batch of e, which was read at version.

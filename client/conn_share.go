@@ -18,6 +18,8 @@ const (
 	// make the client open further connections for hours.
 	consumerActiveTime    = 5 * time.Minute
 	consumerSweepInterval = time.Minute
+	// consumersPerConn limits the named consumers of one connection, including those that may poll again.
+	consumersPerConn = 2 * lastingStreamsPerConn
 )
 
 // connShares assigns long-lived request streams to connections, so that they cannot use up the streams of any one. It
@@ -25,6 +27,7 @@ const (
 type connShares struct {
 	mu        sync.Mutex
 	streams   map[int]int // by index
+	named     map[int]int // the number of consumers, by index
 	consumers map[namedConsumer]consumerShare
 	sweptAt   time.Time
 }
@@ -86,14 +89,18 @@ func (s *connShares) forConsumer(consumer namedConsumer) int {
 	defer s.mu.Unlock()
 	now := time.Now()
 	share, known := s.consumers[consumer]
+	if s.consumers == nil {
+		s.consumers, s.named = map[namedConsumer]consumerShare{}, map[int]int{}
+	}
 	if !known {
 		s.releaseIdleConsumersLocked(now)
-		share.index = s.acquireLocked(0, 1)
+		for s.named[share.index] >= consumersPerConn || s.streams[share.index] >= lastingStreamsPerConn {
+			share.index++
+		}
+		s.acquireLocked(share.index, 1)
+		s.named[share.index]++
 	} else if !share.counted {
 		s.streams[share.index]++ // it must not move, so this can exceed the limit
-	}
-	if s.consumers == nil {
-		s.consumers = map[namedConsumer]consumerShare{}
 	}
 	s.consumers[consumer] = consumerShare{share.index, now, true}
 	return share.index
@@ -112,6 +119,7 @@ func (s *connShares) releaseIdleConsumersLocked(now time.Time) {
 		}
 		if idle > consumerIdleTimeout {
 			delete(s.consumers, consumer)
+			s.named[share.index]--
 		}
 	}
 }

@@ -37,11 +37,11 @@ func TestOnlyIdleConsumersLoseTheirConnection(t *testing.T) {
 	})
 }
 
-func TestWorkersThatHaveEndedOpenNoFurtherConnection(t *testing.T) {
+func TestConnectionTakesMoreConsumersIfTheyAreIdleButNotMoreThanCanReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s connShares
 		for shard := range uint32(4 * lastingStreamsPerConn) {
-			if index := s.forConsumer(namedConsumer{shard: shard}); index != 0 {
+			if index := s.forConsumer(namedConsumer{shard: shard}); index != int(shard/consumersPerConn) {
 				t.Fatalf("consumer %d is on connection %d", shard, index)
 			}
 			time.Sleep(10 * time.Second)

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -61,10 +62,18 @@ func positionOf(record []byte) (int32, ids.Offset, error) {
 	return p.Partition, p.Offset, err
 }
 
+// maxClaimConversion is the time after which a claim converts no further page.
+const maxClaimConversion = 10 * time.Second
+
+var errClaimTooSlow = errcode.New(errcode.Overloaded,
+	"the value may be valid, but decoding the earlier jobs took too long: claim fewer at a time")
+
 // claimResponse converts claimed jobs. Unlike a read, it cannot leave any for the next request, because each has used
 // an attempt. Further pages are therefore converted while the response is written, so that only one is in memory.
 func (c *call) claimResponse(e encoding, jobs [][]byte, visibility time.Duration) response {
 	const lastField = `"visibility_ms":%d`
+	// The worker needs its receipts well before the claims end, and before the server stops writing the response.
+	deadline := time.Now().Add(min(visibility/2, maxClaimConversion))
 	n, _ := c.applyEncoding(e, jobs) // even after an error, the worker needs the receipts
 	if n == len(jobs) {
 		return c.recordsResponse("jobs", jobs, lastField, visibility.Milliseconds())
@@ -84,7 +93,12 @@ func (c *call) claimResponse(e encoding, jobs [][]byte, visibility time.Duration
 			return nil
 		}
 		c.s.memory.Resize(&c.memory, pageBytes) // for the jobs that are left
-		n, _ = c.applyEncoding(e, jobs)
+		if time.Now().Before(deadline) {
+			n, _ = c.applyEncoding(e, jobs)
+		} else {
+			n = len(jobs)
+			leaveUndecoded(jobs, errClaimTooSlow)
+		}
 		page := appendPage([]byte(","))
 		c.s.memory.Resize(&c.memory, pageBytes+int64(cap(page)))
 		return page

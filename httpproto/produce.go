@@ -567,7 +567,7 @@ func batchError(records []*newRecord) error {
 	case !hasDuplicate:
 		return cmp.Or(unknown, invalid, records[0].err)
 	case unknown != nil:
-		return nil
+		return nil //nolint:nilerr // the record's own outcome has it
 	default:
 		// This request has stored nothing, and a repeat would fail in the same way.
 		return invalid

@@ -131,8 +131,10 @@ func (c *call) findInPartition(op operation, records []*newRecord) (err error) {
 		return err
 	}
 	op.IDs = recordIDs(records)
-	// The identity of an error is lost between nodes.
-	isNew := func(err error) bool { return errcode.Of(err) == errcode.Of(broker.ErrIDNotFound) }
+	// The identity of an error is lost between nodes. A full table of IDs also rejects only those that are new.
+	isNew := func(err error) bool {
+		return errcode.Of(err) == errcode.Of(broker.ErrIDNotFound) || errcode.Of(err) == errcode.LimitExceeded
+	}
 	res, err := c.run(records[0].partition, op)
 	switch {
 	case isNew(err): // none was found

@@ -180,6 +180,15 @@ func (c *call) decodeValues(records [][]byte) (n int, temporary error) {
 	return len(records), temporary
 }
 
+// leaveUndecoded gives the values of records in base64, with a schema_error.
+func leaveUndecoded(records [][]byte, reason error) {
+	for i, record := range records {
+		if v, found := findValue(record); found {
+			records[i] = v.withError(reason)
+		}
+	}
+}
+
 // valueField is a value in the output of encodeRecord, with the text around its field.
 type valueField struct{ before, data, after []byte }
 

@@ -59,7 +59,7 @@ func listTenantQueues(c *call) (response, error) {
 		done, rows int
 		start      = time.Now()
 	)
-	for s := range readahead.Each(c.ctx, len(streams), queueStreamsAhead, read) {
+	for s := range readahead.Each(c.ctx, len(streams), queueStreamsAhead, read) { //nolint:errcheck // read never fails
 		if len(s.Groups) > 0 || s.Denied || s.Error != "" {
 			items = append(items, s)
 		}

@@ -15,7 +15,7 @@ func (q Queue) Idle() (idle bool) {
 		// A poll creates a missing group, and fails for a deleted one.
 		g := m.groups[q.name]
 		if g == nil || m.checkNotDeleted(q.name, 0) != nil {
-			return nil
+			return nil //nolint:nilerr // the poll reports it
 		}
 		if idle = !g.mayHaveJob(tx) && !q.pollChanges(g); idle {
 			g.usedAt = tx.Now()

@@ -22,7 +22,7 @@ const (
 )
 
 // cronParser treats the two fields for the day as Vixie cron does: either may match, unless one starts with "*".
-var cronParser = cron.NewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor |
+var cronParser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor |
 	cron.DowOrDom | cron.StepWildcard | cron.Extended).WithMaxSearchYears(cronSearchYears)
 
 // calendar is a cron expression in a time zone. Its methods without Ms in their names use Unix seconds.

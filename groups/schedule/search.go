@@ -82,7 +82,7 @@ func (w *writer) searchBatch(batch []byte, left *int) error {
 	const maxDecodedBytes = 2 * maxBatchBytes
 	r, err := recordbatch.NewRecordReader(batch, maxDecodedBytes)
 	if err != nil {
-		return nil //nolint:nilerr // a batch that cannot be decoded is not one of ticks
+		return nil // a batch that cannot be decoded is not one of ticks
 	}
 	defer r.Close()
 	for r.Next() {

@@ -303,6 +303,7 @@ func TestFullTableRejectsOnlyNewIDsAndIsReported(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 		via.Expect(200, isRepeat, writeBatch, body, withID("0"))
+		via.Expect(400, "record 0", writeOne+"?delay_ms=31536000000", "v", withID("invalid"))
 		via.Expect(200, "", writeOne, "without an ID")
 		c.expectRecords(stored + 1)
 
@@ -443,4 +444,15 @@ func TestConcurrentRepeatsAreStoredOnceAcrossKillsMovesCompactionAndTrims(t *tes
 		})
 		during("a second kill", func() { moveTo(brokers...); killLeader() })
 	}, servertest.WithSetting("FELIX_DURABLE_RETENTION_INTERVAL_SECONDS", "1"))
+}
+
+func TestSearchForTheIDsOfAnInvalidBatchUsesNoQuota(t *testing.T) {
+	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
+		c.createTopic("t", 1)
+		c.Nodes[0].CallAPI("PATCH", "/v1/tenants/default/quota", map[string]any{"publish_records_per_second": 10})
+		time.Sleep(time.Second)
+		body := `{"records":[` + strings.Repeat(`{},`, 2500) + `{"delay_ms":31536000000}]}`
+		c.via[0].Expect(400, "record 2500", writeBatch, body, withID("a"))
+		c.via[0].Expect(200, isNew, writeOne, "v", withID("b"))
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -351,6 +352,15 @@ func TestHostileSchemasFailOnlyTheirOwnValues(t *testing.T) {
 		expectDecoded("jobs", 2, c.readPages("GET /topics/jobs/queues/q/jobs?encoding=json", "0:0", 5)...)
 		c.via[0].Expect(200, `"failed":[]`, jobsQueue+"reject", receipts(claim.Records()...)+"}")
 		expectDecoded("dead letters", 2, c.readPages("GET /topics/jobs/queues/q/dead-letters?encoding=json", "0:0", 5)...)
+
+		// A claim that takes too long still returns every receipt.
+		const slowClaim = `{"encoding":"json","count":5,"visibility_ms":8000}`
+		conn := c.send("POST /topics/jobs/queues/slow/claim HTTP/1.0\r\nContent-Length: %d\r\n\r\n%s", len(slowClaim), slowClaim)
+		time.Sleep(4 * time.Second)
+		body, err := io.ReadAll(conn)
+		if text := string(body); strings.Count(text, `"receipt"`) != 5 || strings.Count(text, "claim fewer at a time") != 2 {
+			t.Errorf("got %v after %d bytes, which end with %s", err, len(text), text[max(0, len(text)-500):])
+		}
 	})
 }
 

@@ -52,6 +52,8 @@ type ConfigDef struct {
 func (d *ConfigDef) Value(c *TopicConfig) string { return d.get(c) }
 
 // sinceVersion returns d with its metadata version.
+//
+//nolint:unparam // each release has its own version
 func sinceVersion(version uint32, d ConfigDef) ConfigDef {
 	d.Since = version
 	return d
