@@ -182,7 +182,8 @@ func (j *publishJob) Reject(reason admission.Status) {
 // to wait.
 func (j *publishJob) ChargeQuota() (throttle time.Duration) {
 	if j.FindOnly {
-		return 0 // it stores nothing, and its debt would reject the write that it prepares
+		// It stores nothing, and a debt of its own would reject the write that it prepares. An earlier debt applies.
+		return j.Shard.limiters().TryCharge(0, 0)
 	}
 	if j.Admitted && !j.charged {
 		j.Shard.limiters().Charge(j.Bytes, j.Records)

@@ -454,5 +454,8 @@ func TestSearchForTheIDsOfAnInvalidBatchUsesNoQuota(t *testing.T) {
 		body := `{"records":[` + strings.Repeat(`{},`, 2500) + `{"delay_ms":31536000000}]}`
 		c.via[0].Expect(400, "record 2500", writeBatch, body, withID("a"))
 		c.via[0].Expect(200, isNew, writeOne, "v", withID("b"))
+
+		c.via[0].Expect(200, "", writeBatch, `{"records":[`+strings.Repeat(`{},`, 500)+`{}]}`)
+		c.via[0].Expect(429, "quota_exceeded", writeBatch, body, withID("a")) // a tenant in debt gets no search
 	})
 }
