@@ -153,6 +153,16 @@ func TestFormatOfTheIssuersOfVersion3(t *testing.T) {
 	}
 }
 
+func TestFormatOfTheMirrorsOfVersion3(t *testing.T) {
+	want := fullSnapshot()
+	want.MetadataVersion, want.Mirrors[0].NoSchedules, want.Topics[0].Mirror.NoSchedules = 3, true, true
+	image, err := DecodeSnapshot(testutil.Fixture(t, "snapshot-v3-mirrors", EncodeSnapshot(imageOfDelta(t, want))), nil)
+	testutil.Must(t, err)
+	if got := newDelta(nil, image); !proto.Equal(got.Mirrors[0], want.Mirrors[0]) || !proto.Equal(got.Topics[0], want.Topics[0]) {
+		t.Errorf("got  %v %v\nwant %v %v", got.Mirrors[0], got.Topics[0], want.Mirrors[0], want.Topics[0])
+	}
+}
+
 func TestEntryFormat(t *testing.T) {
 	all := fullSnapshot()
 	from := imageOfDelta(t, all)
