@@ -182,8 +182,13 @@ func (j *publishJob) Reject(reason admission.Status) {
 // to wait.
 func (j *publishJob) ChargeQuota() (throttle time.Duration) {
 	if j.FindOnly {
-		// It stores nothing, and a debt of its own would reject the write that it prepares. An earlier debt applies.
-		return j.Shard.limiters().TryCharge(0, 0)
+		// It stores nothing, and a debt of its own would reject the write that it prepares. An earlier debt applies, but
+		// not one that arises while it waits: that would hold up the writes behind it, which have paid.
+		if !j.debtChecked {
+			throttle = j.Shard.limiters().TryCharge(0, 0)
+			j.debtChecked = throttle == 0
+		}
+		return throttle
 	}
 	if j.Admitted && !j.charged {
 		j.Shard.limiters().Charge(j.Bytes, j.Records)

@@ -87,6 +87,7 @@ type Publication struct {
 
 	mode        PublishMode   // result of effectiveMode
 	charged     bool          // the tenant's quota has been charged
+	debtChecked bool          // FindOnly is set, and the tenant had no debt
 	detached    bool          // this is the broker's copy of an already acknowledged OnAccept publish
 	dup         bool          // the sequence number was already written
 	reused      bool          // dup is set, but the records differ from the original's
@@ -218,7 +219,7 @@ func (s *Shard) countOverload(c *overloadMetrics, mode PublishMode) {
 // reset initializes p's internal state for a new call to Publish.
 func (p *Publication) reset() {
 	p.mode, p.charged, p.dup, p.reused, p.offset = p.effectiveMode(), false, false, false, ids.NoOffset
-	p.level, p.Outcomes, p.schemaErr, p.schemaErrs = replica.Committed, nil, nil, nil
+	p.level, p.Outcomes, p.schemaErr, p.schemaErrs, p.debtChecked = replica.Committed, nil, nil, nil, false
 }
 
 // effectiveMode returns p.Mode, or the mode that the stream or the type of publish requires instead.

@@ -199,3 +199,27 @@ func TestRejectedPublishRefundsQuota(t *testing.T) {
 		o.Quotas = PublishQuotas{Default: PublishRate{Messages: 10}, Burst: time.Second}
 	})
 }
+
+func TestWaitingSearchForIDsDoesNotHoldUpPaidWrites(t *testing.T) {
+	runWithFakeTime(t, log.SyncPeriodic, func(t *testing.T, tb *testBroker) {
+		s := tb.shard(t, tb.meta.addStream(t, "t", "s", true, 1), 0)
+		release := stallNextWrite(t, s)
+		tb.publishAsync(t, s, OnCommit, "stalls")
+		tb.publishAsync(t, s, OnCommit, "fills the queue")
+		searched := newResultChan()
+		search := tb.newPublication(t, s, OnCommit, searched.complete, "placeholder")
+		search.IDs, search.FindOnly = []RecordID{NewRecordID("a", nil, nil)}, true
+		go tb.b.Publish(search)
+		synctest.Wait()
+		paid := tb.publishAsync(t, s, OnCommit, make([]string, 1000)...) // leaves a debt of 99 seconds
+		release()
+		if err := (<-searched).Err; !errors.Is(err, ErrIDNotFound) {
+			t.Errorf("the search returned %v, want ErrIDNotFound", err)
+		}
+		if err := (<-paid).Err; err != nil {
+			t.Errorf("the write behind it failed: %v", err)
+		}
+	}, withQueue(1, 1), func(o *Options) {
+		o.Quotas = PublishQuotas{Default: PublishRate{Messages: 10}, Burst: time.Second}
+	})
+}
