@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/felixlog/felix/compat/bench/internal/report"
@@ -22,4 +23,7 @@ func (b *bench) idleCluster(ctx context.Context) {
 	}
 	s := b.newScenario("cluster-idle", "cpu", "CPU time of three nodes together, with one empty cache and one idle client.", column)
 	b.compare(ctx, s, comparison{variants: []variant{felixVariant}, setUp: b.deploymentTrials(clusterNodes, nil, run), maxTrials: 3})
+	if s != nil && s.Has(felixVariant.name, column) {
+		s.Notes = append(s.Notes, fmt.Sprintf("%.1f%% of one core in all", s.Median(felixVariant.name, column)))
+	}
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -19,7 +20,7 @@ const (
 	inSyncColumn   = "restart until in sync ms"
 )
 
-// manyReplicatedPartitions measures the failover and the restart of a killed node, for comparison with -baseline.
+// manyReplicatedPartitions measures the failover and the restart of a killed node.
 func (b *bench) manyReplicatedPartitions(ctx context.Context) {
 	partitions := pick(b, 100, 5000)
 	all, topics := b.newClusters(clusterNodes, felixVariant), map[*cluster]string{}
@@ -45,9 +46,14 @@ func (b *bench) manyReplicatedPartitions(ctx context.Context) {
 				return nil, errors.New("no node is the controllers' " + role)
 			}, err
 		}))
-		s.Ratios = nil // these names replace the usual ratios to -baseline
-		s.Compare("felix", "baseline", report.Lower("failover", writableColumn),
+		s.Compare("felix", "baseline",
 			report.Lower("restart", readyColumn), report.Lower("restart until in sync", inSyncColumn))
+		if s.Has("felix", writableColumn) {
+			s.Notes = append(s.Notes, fmt.Sprintf(
+				"all writable after %.1f s; the node is ready after %.1f s, and in sync after %.1f s",
+				s.Median("felix", writableColumn)/1000, s.Median("felix", readyColumn)/1000, s.Median("felix", inSyncColumn)/1000,
+			))
+		}
 	}
 }
 

@@ -28,7 +28,9 @@ var headlines = []headline{
 	{"End-to-end latency at 1,000/s", "latency/rate-1000", "kafka"},
 	{"Produce with three replicas", "cluster/throughput", "kafka"},
 	{"Failover after `kill -9`", "cluster/failover/killed-leader", "kafka"},
-	{"Failover and restart with 5,000 partitions", "cluster-partitions/5000", "baseline"},
+	{"Failover and restart with 5,000 partitions", "cluster-partitions/5000/controller-leader", ""},
+	{"An idle cluster of three nodes", "cluster-idle", ""},
+	{"Produce to a topic that validates schema IDs", "schemas", ""},
 	{"Consume from a follower", "followers/latency", ""},
 	{"Failover of a cache with two million keys", "followers/cache-failover", ""},
 	{"A quiet tenant beside one that saturates the node", "neighbour", "felix, alone"},
@@ -41,9 +43,18 @@ var headlines = []headline{
 	{"Durable publish to delivery", "native-durable/delivery", "jetstream"},
 	{"Cache over TCP, 1 and 50 callers", "cache/tcp", "redis-tls"},
 	{"Cache over TCP, 50 and 800 callers", "cache/tcp", "redis-tls-pipelined"},
+	{"Cache puts and gets of 100 KB", "cache/100KB", "redis-tls"},
+	{"Memory of a cache key", "cache/memory", "redis-tls-pipelined"},
 	{"Cache reads over HTTP", "http/cache-read", ""},
+	{"Cache reads over HTTP", "http/cache-read-floor", ""},
 	{"Single records over HTTP", "http/produce", ""},
 	{"Jobs over HTTP", "http/job", ""},
+	{"Single jobs from batches of 10,000", "jobs/batch-size", ""},
+	{"Jobs on 256 partitions", "jobs/partitions", ""},
+	{"Writes of JSON by a schema, 36 values", "http-json/write", ""},
+	{"Writes of JSON by a schema, 4 values", "http-json/write-text", ""},
+	{"Reads of JSON by a schema", "http-json/read", ""},
+	{"Jobs as JSON by a schema", "http-json/claim", ""},
 	{"Writes with IDs over HTTP", "ids/http", "felix, without IDs"},
 	{"Writes with IDs from Go", "ids/jetstream", "jetstream"},
 	{"100,000 simultaneous ticks of schedules", "schedules/simultaneous", ""},
@@ -156,12 +167,14 @@ func (h headline) includes(peer string) bool {
 
 // references holds the display names of the peers that are not other systems.
 var references = map[string]string{
-	"baseline": "an earlier build of Felix", "felix, native": "the native protocol",
-	"felix, alone": "the tenant alone", "felix, leader": "the leader",
+	"felix, native": "the native protocol",
+	"felix, alone":  "the tenant alone", "felix, leader": "the leader",
 	"felix, empty": "a cache with one key", "felix, 8 GB": "the restart with 8 GB",
 	"felix, untiered": "an untiered topic", "felix, HTTP download": "a plain download",
 	"felix, single publishes": "pipelined single publishes", "felix, single records": "writes of single records",
-	"floor": "a server that only appends requests to a file",
+	"felix, without IDs": "writes without IDs", "felix, not validated": "a topic that does not",
+	"felix, gzip batches of 50": "batches of 50", "felix, 1 partition": "one partition", "felix, raw": "raw bytes",
+	"floor": "a minimal server in Go",
 }
 
 func displayName(peer string) string { return cmp.Or(products[peer], references[peer], peer) }
