@@ -113,13 +113,13 @@ func testTour(t *testing.T) {
 	sh(t, "podman volume rm -f felix-data")
 	startDocumentedNode(t, "README.md")
 	defer sh(t, "podman rm -f felix && podman volume rm felix-data")
-	_, tour, _ := strings.Cut(read(t, "../../README.md"), "## A short tour")
-	tour, _, _ = strings.Cut(tour, "\n## ")
+	_, tour, _ := strings.Cut(read(t, "../../README.md"), "In a second terminal")
+	tour, _, _ = strings.Cut(tour, "## Start a cluster")
 	script := "set -e\n"
 	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(tour, -1) {
 		script += strings.ReplaceAll(block[1], "bin/felixctl", "podman exec -i felix felixctl")
 	}
-	if out := sh(t, script); strings.Count(out, "hello 3") < 2 || strings.Count(out, "online") < 2 {
+	if out := sh(t, script); !strings.Contains(out, "hello 3") || !strings.Contains(out, "online") {
 		t.Errorf("the tour printed:\n%s", out)
 	}
 }

@@ -63,7 +63,7 @@ func TestREADMEWorksOnAnAwkwardHost(t *testing.T) {
 		asUser = "env ONE_USER=1"
 	}
 	out := runAs(t, strings.Fields(asUser), script)
-	for _, want := range []string{"hello 3\nhello 1\n", "online", "finished"} {
+	for _, want := range []string{"hello 2\nhello 3\n", "online", "finished"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("no %q in the output", want)
 		}

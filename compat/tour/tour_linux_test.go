@@ -71,7 +71,7 @@ func scriptOf(page string) string {
 
 func TestPagesWorkWithPlainAndDottedNames(t *testing.T) {
 	for page, outputs := range map[string][]string{
-		"README.md":           {"one coffee\n", "hello 3\nhello 1\n", "online"},
+		"README.md":           {"one coffee\n", "hello 2\nhello 3\n", `"duplicate":true`, "the value has no schema ID", "online"},
 		"docs/guides/tour.md": {"anna ordered 1 cake", "\n1 scone\n", "  cart\n", "in memory", "online", "deleted"},
 	} {
 		text, err := os.ReadFile("../../" + page)
@@ -108,7 +108,7 @@ func TestArchiveREADMENeedsNoClone(t *testing.T) {
 	}
 	script := strings.ReplaceAll(scriptOf(readme), "./felix ", "start ")
 	out := run(t, "ln -s bin/felixctl .\n"+script)
-	for _, want := range []string{"hello 3\nhello 1\n", "online"} {
+	for _, want := range []string{"hello 2\nhello 3\n", "online"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("no %q in the output", want)
 		}

@@ -27,7 +27,6 @@ END
 } | sed -E \
   -e 's,^bin/felixctl ,./felixctl ,' \
   -e 's,^make cluster ,./felix cluster ,' \
-  -e 's,`\./felixctl` in an archive\, ,,' \
   -e 's,\) adds consumer,) needs a clone of the repository. It adds consumer,' \
   -e '/^- No binaries or images are published yet/d' \
   -e "s,(!\[[^]]*\]\()([^):]+\)),\1$repository/raw/v$version/\2,g" \
