@@ -245,7 +245,8 @@ func TestLeaseReadsDelayCacheFailover(t *testing.T) {
 	f.expect("leader 2 of [1 2 3], epoch 1 since 1")
 }
 
-// A new epoch under the same leader can make a librdkafka consumer skip records; see docs/known-issues.md.
+// A new epoch under the same leader can make a librdkafka consumer skip records.
+// See "Events that raise the leader epoch" in docs/design/replication.md.
 func TestLossOfFollowerKeepsEpoch(t *testing.T) {
 	for _, zone := range []string{"", "b"} {
 		for _, lose := range []func(testFleet){

@@ -218,6 +218,8 @@ func (w *batchIterator) next() bool {
 		err = w.order.check(pos, &h)
 	}
 	if err == nil {
+		// The epochs begin at the log start offset, so this skips a batch that begins below it, as one can after
+		// DeleteRecords. A read can return that batch with intact records and a damaged epoch, until the scrub finds it.
 		if e := w.epochs.at(ids.Offset(h.BaseOffset)); e != ids.NoEpoch && e != ids.LeaderEpoch(h.LeaderEpoch) {
 			err = errEpochMismatch
 		}

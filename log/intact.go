@@ -259,7 +259,8 @@ func (r *IntactReader) scan(l *Log, s *segment, epochs epochTable, t *Transfer, 
 			break
 		}
 		if h, _ := recordbatch.ParseHeader(last); last != nil && epochs == nil && errors.Is(bad.reason, errEpochDecreased) {
-			// Either of the two epochs may be the corrupt one.
+			// Either of the two epochs may be the corrupt one, because no CRC covers them. This replica may thus
+			// withhold an intact batch. If all others are damaged there too, only an operator can restart the shard.
 			data, t.End = data[:len(data)-len(last)], max(t.From, ids.Offset(h.BaseOffset))
 			break
 		}

@@ -288,7 +288,10 @@ func (r *recovery) firstSegmentToScan() int {
 		return 0
 	}
 	if !r.entry.MarkKnown {
-		return last // without a mark, only the last segment may be truncated; see repairable
+		// Without a mark, only the last segment may be truncated; see repairable. The earlier ones count as synced,
+		// although a process that was killed just after a roll may have left one only in the page cache. A power failure
+		// before the kernel writes it then damages the log, which needs another replica to repair it.
+		return last
 	}
 	i := 0
 	// A segment ends where the next one starts. If that is at or below the mark, all its records were synced.

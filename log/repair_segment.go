@@ -31,6 +31,9 @@ const repairStepBytes = 1 << 20
 // replicas, and then replaces it atomically. The log may be open and in use, or too damaged to open. See
 // docs/design/self-healing.md.
 //
+// It does not succeed if a log has lost its last two segments, or if a compacted segment has no intact batch left and
+// the other replica has not compacted it yet. The replica is then copied as a whole, which only takes longer.
+//
 // It holds no open file between calls. Calls must not overlap, and the caller must not hold a lock that OnDurable
 // acquires. After an error, call Abort.
 type SegmentRepair struct {

@@ -201,6 +201,9 @@ func (l *Log) truncateFiles(v *view, m journal.Mark) error {
 	if err := l.removeFile(offsetName(l.dir, m.Segment, indexSuffix)); err != nil {
 		return err
 	}
+	// If this empties a segment whose header is damaged, the reload removes its file. Where that was the only segment, a
+	// restart before the next append can find a mark without segments, and finishEmpty must take that for a loss. The
+	// log then does not open. No committed record is lost, because the leader has all of them.
 	name := offsetName(l.dir, m.Segment, segmentSuffix)
 	return l.applyRepair(repairAction{kind: repairTruncate, file: name, size: m.Bytes})
 }

@@ -106,6 +106,9 @@ func (s *shard) skipStalledSource() {
 	if !s.compared || onlyCopy {
 		return
 	}
+	// Committed records are still lost if another replica in the fence has just been rolled back unnoticed, and this
+	// follower has their only copy without knowing that they are committed. Nothing distinguishes that from an
+	// uncommitted tail, and waiting instead would let one broken link keep the shard offline.
 	l.heard = false
 	if ok, lossy := s.fenced(); !ok || lossy {
 		l.heard = true

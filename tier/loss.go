@@ -91,6 +91,9 @@ func (p *pass) replaceWithGap(ctx context.Context, m manifest, lost Range) error
 	if hasAfter {
 		created = after.newestTime()
 	}
+	// If a later step fails, this object stays in the store, where a repair cannot tell it from one whose commit was
+	// lost. The next repair can therefore adopt it, and readers then skip the range although AcceptLoss has failed. So
+	// can the repair of a lost manifest, even after an operator has put the original object back.
 	gap, err := p.uploadGap(ctx, m, lost, p.tier.EpochAt(lost.End-1), created)
 	if err != nil {
 		return err

@@ -132,6 +132,10 @@ func (s *markerScan) add(h recordbatch.Header, aborted []log.AbortedTransaction)
 }
 
 // markers gives the commit markers the first free offsets of the gap.
+//
+// A marker takes an offset, so a gap with fewer offsets than open transactions leaves some out. Nothing shows which
+// transaction has really lost its marker. If that one is left out, a backup or a mirror gives it the outcome of its
+// producer's next transaction.
 func (s *markerScan) markers() []gapMarker {
 	all := slices.Collect(maps.Values(s.aborts))
 	for off, commits := s.gap.Start, s.commits; off < s.gap.End && len(commits) > 0; off++ {
