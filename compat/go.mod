@@ -9,6 +9,7 @@ require (
 	github.com/chromedp/chromedp v0.25.0
 	github.com/felixlog/felix v0.0.0
 	github.com/felixlog/felix/compat/clients/agent v0.0.0
+	github.com/gofrs/flock v0.13.2
 	github.com/klauspost/compress v1.21.1
 	github.com/pierrec/lz4/v4 v4.2.1
 	github.com/prometheus/procfs v0.22.0
@@ -34,7 +35,6 @@ require (
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/go-json-experiment/json v1.27.2 // indirect
-	github.com/gofrs/flock v0.13.2 // indirect
 	github.com/golang-jwt/jwt/v5 v5.5.0 // indirect
 	github.com/golang/freetype v0.0.0-20170609003504-e2365dfdc4a0 // indirect
 	github.com/golang/snappy v1.0.0 // indirect

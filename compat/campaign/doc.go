@@ -2,9 +2,9 @@
 //
 //	make campaign KIND=kill N=200 SEED=1
 //
-// Each kind of campaign is a package under internal, whose documentation lists its checks. Every run appends a row to
-// the ledger, LEDGER.md. A violation stops the run and leaves the data directory and server log in
-// campaign/out. An unexpected server exit is always a violation.
+// Each kind of campaign is a package under internal, whose documentation lists its checks. The ledger, LEDGER.md, records
+// the last run of each kind. A violation stops the run and leaves the data directory and server log in campaign/out. An
+// unexpected server exit is always a violation.
 //
 // Each round seeds its random generator with the seed and the round number, so choices are repeatable although timing
 // is not. The kill, groups and fuzz campaigns resume after an interruption.

@@ -31,7 +31,7 @@ func main() {
 	flag.IntVar(&o.Rounds, "n", 10, "number of rounds; minutes for soak; minutes per target for fuzz")
 	flag.Uint64Var(&o.Seed, "seed", 1, "random seed; the release check derives its own from the version")
 	flag.StringVar(&o.Ledger, "ledger", filepath.Join(harness.ModuleDir(), "campaign", "LEDGER.md"),
-		"Markdown file to append the result to; empty to disable")
+		"Markdown file to record the result in; empty to disable")
 	flag.StringVar(&o.Out, "out", filepath.Join(harness.ModuleDir(), "campaign", "out"),
 		"directory for the data of interrupted and failed runs")
 	flag.IntVar(&o.Rate, "rate", 2000, "maximum records per second per producer")
