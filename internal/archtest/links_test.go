@@ -174,7 +174,7 @@ func TestBrokenReferencesAreFound(t *testing.T) {
 
 // TestGuaranteesLinkToExistingTests requires each promise to link to a test, in the file that declares it.
 func TestGuaranteesLinkToExistingTests(t *testing.T) {
-	const page = "docs/promises.md"
+	const page = "compat/PROMISES.md"
 	repo := os.DirFS(moduleRoot(t))
 	text, err := fs.ReadFile(repo, page)
 	tables := regexp.MustCompile(`\| Promise \| Tests \|\n.*\n((?:\|.*\n)+)`).FindAllStringSubmatch(string(text), -1)
