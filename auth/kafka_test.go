@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// The expected operations are those of the table in docs/guides/kafka-security.md.
+// The expected operations are those of the table in docs/reference/security.md.
 func TestPermissionsAllowKafkaOperations(t *testing.T) {
 	const topic, cluster = "kafka-topic:t/n.s", "kafka-cluster:t/kafka-cluster"
 	for _, tt := range []struct {

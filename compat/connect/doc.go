@@ -9,7 +9,7 @@
 //   - The internal config, offset and status topics are compacted, and a killed worker recovers its state from them.
 //
 // More tests run applications built on Connect: MirrorMaker 2 migrates from Apache Kafka and back, as described in
-// docs/guides/migrate-from-kafka.md, and Debezium captures changes from PostgreSQL. TestConnectGuide runs
+// docs/guides/mirrormaker.md, and Debezium captures changes from PostgreSQL. TestConnectGuide runs
 // docs/guides/connect.md against three nodes with TLS. It requires Linux, curl and jq.
 //
 // Notes:

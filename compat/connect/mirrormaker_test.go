@@ -86,7 +86,7 @@ func TestMirrorMaker(t *testing.T) {
 	expectRecords(t, member, m.produce(t, newClient(t, server.Addr()), "migrated"))
 }
 
-// TestMirrorMakerGoesBackToKafka follows "Go back to Kafka" in the guide, with topics that have configs which Kafka
+// TestMirrorMakerGoesBackToKafka follows "Copy from Felix to Kafka" in the guide, with topic configs which Kafka
 // does not know.
 func TestMirrorMakerGoesBackToKafka(t *testing.T) {
 	t.Setenv("JDK_JAVA_OPTIONS", "-XX:TieredStopAtLevel=1")
@@ -139,10 +139,10 @@ func (m *migration) createTopics(t *testing.T) {
 	}
 }
 
-// startMirror starts MirrorMaker with the properties in the migration guide.
+// startMirror starts MirrorMaker with the properties in its guide.
 func (m *migration) startMirror(t *testing.T, dir, sourceAddr, targetAddr string) {
 	t.Helper()
-	guide, err := os.ReadFile(filepath.Join(harness.ModuleDir(), "..", "docs", "guides", "migrate-from-kafka.md"))
+	guide, err := os.ReadFile(filepath.Join(harness.ModuleDir(), "..", "docs", "guides", "mirrormaker.md"))
 	must(t, err)
 	_, config, _ := strings.Cut(string(guide), "```properties\n")
 	config, _, ok := strings.Cut(config, "```")

@@ -54,7 +54,7 @@ func guideSection(t *testing.T, page, heading string) string {
 }
 
 func TestKeycloakGuide(t *testing.T) {
-	guide := guideSection(t, "security.md", "Keycloak")
+	guide := guideSection(t, "single-sign-on.md", "Keycloak")
 	steps, properties, settings := codeBlocks(guide, "sh"), codeBlocks(guide, "properties"), codeBlocks(guide, "yaml")
 	oauthProperties := codeBlocks(guideSection(t, "kafka-security.md", "OAUTHBEARER"), "properties")
 	if len(steps) != 4 || len(properties) != 1 || len(settings) != 1 || len(oauthProperties) != 2 {

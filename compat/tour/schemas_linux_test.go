@@ -9,6 +9,7 @@ import (
 )
 
 const schemasPrelude = `make run
+export PATH="$PWD/bin:$PATH"
 pip() { :; }
 python3() { "$ROOT/compat/.cache/venv/bin/python" "$@"; }
 `

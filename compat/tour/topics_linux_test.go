@@ -7,6 +7,10 @@ import (
 	"github.com/felixlog/felix/internal/testutil"
 )
 
+const topicsPrelude = `export FELIX_DURABLE_RETENTION_INTERVAL_SECONDS=1 PATH="$PWD/bin:$PATH"
+make run
+`
+
 // afterTopicsGuide checks the statements that the guide's own commands do not show.
 const afterTopicsGuide = `
 [[ -z $(felixctl consume orders --exit) ]]
@@ -22,7 +26,7 @@ until [[ $(felixctl consume profiles --exit --format '%k=%S ') == 'anna=5 carl=-
 
 func TestTopicsGuideWorks(t *testing.T) {
 	page := testutil.ReadFile(t, "../../docs/guides/topics.md")
-	out := run(t, "export FELIX_DURABLE_RETENTION_INTERVAL_SECONDS=1\nmake run\n"+scriptOf(page)+afterTopicsGuide)
+	out := run(t, topicsPrelude+scriptOf(page)+afterTopicsGuide)
 	for _, m := range shownOutput.FindAllStringSubmatch(page, -1) {
 		if !strings.Contains(out, m[1]) {
 			t.Errorf("the output lacks\n%s", m[1])

@@ -13,7 +13,6 @@ import (
 func TestSecurityGuide(t *testing.T) {
 	c, _ := startDevNode(t)
 	guide := testutil.ReadFile(t, "../../../../docs/guides/security.md")
-	guide = regexp.MustCompile(`(?s)\n## Keycloak\n.*?\n## `).ReplaceAllString(guide, "\n## ") // see compat/production
 	guide = regexp.MustCompile(`\w+\.secret`).ReplaceAllString(guide, t.TempDir()+"/$0")
 	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(guide, -1) {
 		for line := range strings.Lines(block[1]) {
