@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -54,6 +55,7 @@ var releaseLayouts = map[string]int{"standalone": 1, "cluster": 3}
 var (
 	beforeVersion2 = []string{"0.1.0"}
 	before020      = []string{"0.1.0", "0.2.0-rc.1"}
+	beforeVersion3 = []string{"0.1.0", "0.2.0-rc.1", "0.2.0", "0.3.0"}
 )
 
 // storedStates lists the kinds of stored state. Each check reads the old state, and then writes to it.
@@ -76,6 +78,13 @@ var storedStates = []struct {
 	{releaseFixture.writeImportedSchemas, releaseFixture.checkImportedSchemas, beforeVersion2},
 	{releaseFixture.writeCancelledJob, releaseFixture.checkCancelledJob, before020},
 	{releaseFixture.writeDeadLetterAuthor, releaseFixture.checkDeadLetterAuthor, before020},
+	{releaseFixture.writeRecordIDs, releaseFixture.checkRecordIDs, beforeVersion3},
+	{releaseFixture.writeFailedJobs, releaseFixture.checkFailedJobs, beforeVersion3},
+	{releaseFixture.writeDeletedQueue, releaseFixture.checkDeletedQueue, beforeVersion3},
+	{releaseFixture.writeSchedules, releaseFixture.checkSchedules, beforeVersion3},
+	{releaseFixture.writeValidatedTopic, releaseFixture.checkValidatedTopic, beforeVersion3},
+	{releaseFixture.writeTopicDefaults, releaseFixture.checkTopicDefaults, beforeVersion3},
+	{releaseFixture.writeIssuer, releaseFixture.checkIssuer, beforeVersion3},
 }
 
 func addReleaseData(t *testing.T) {
@@ -197,8 +206,12 @@ func (f releaseFixture) startAndCheck(nodes int) {
 			state.check(f, ctx)
 		}
 	}
-	f.wantEnabledVersion(metadata.MetadataV2)
-	f.finalizeLatestVersion()
+	if f.has(beforeVersion3) {
+		f.wantEnabledVersion(metadata.MetadataV3)
+	} else {
+		f.wantEnabledVersion(metadata.MetadataV2)
+		f.finalizeLatestVersion()
+	}
 }
 
 // extendBackup verifies the release's backup, takes a new one on top of it, and prunes the old one.
@@ -427,7 +440,7 @@ func (f releaseFixture) writeTopics(ctx context.Context) {
 
 func (f releaseFixture) checkTopics(ctx context.Context) {
 	topics, err := f.admin.ListTopics(ctx)
-	names := slices.DeleteFunc(topics.Names(), func(name string) bool { return strings.HasPrefix(name, "v2-") })
+	names := slices.DeleteFunc(topics.Names(), regexp.MustCompile(`^v\d-`).MatchString)
 	f.want("[changed compacted events idempotent jobs payments] 2 <nil>", names, len(topics["events"].Partitions), err)
 	f.want(fmt.Sprint(len(f.Nodes)), topics["events"].Partitions.NumReplicas())
 	described, err := f.admin.DescribeTopicConfigs(ctx, "compacted")
