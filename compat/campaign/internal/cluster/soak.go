@@ -82,6 +82,7 @@ func newRoundWorkloads(round int) map[string]workload {
 		"ordered":    &orderedWorkload{},
 		"transfer":   &transferWorkload{},
 		"schedules":  &scheduleWorkload{},
+		"ids":        &idWorkload{name: "ids", compacted: round%2 == 1},
 	}
 }
 
@@ -177,7 +178,7 @@ func (s *soakScenario) deleteRoundData(ctx context.Context) error {
 	}
 	defer cl.Close()
 	err = deleteTopics(ctx, kadm.NewClient(cl), "quorum", "compaction", tieredStream, jobStream.Name, deadLetterStream.Name,
-		orderedStream.Name, transferTopic, copyTopic)
+		orderedStream.Name, transferTopic, copyTopic, "ids")
 	return errors.Join(err, deleteTopics(ctx, kadm.NewClient(cl), scheduleTopics...), s.felixctl(ctx, "cache rm cache --yes"))
 }
 

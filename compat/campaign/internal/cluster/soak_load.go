@@ -143,8 +143,8 @@ func (w *steadyWorkload) finish(ctx context.Context) (string, error) {
 	return fmt.Sprintf("%d records in each of four topics", w.progress()["expiring"]), err
 }
 
-// httpWorkload adds jobs with new keys to an ordered queue, of which some are delayed, and writes new cache keys with a TTL.
-// Every job that was acknowledged must be delivered, and a key must have the value that was written.
+// httpWorkload adds jobs with new keys and IDs to an ordered queue, of which some are delayed, and writes new cache keys
+// with a TTL. Every job that was acknowledged must be delivered, and a key must have the value that was written.
 type httpWorkload struct {
 	campaign.Violations
 	counters
@@ -157,7 +157,8 @@ type httpWorkload struct {
 
 func (w *httpWorkload) start(ctx context.Context, d *deployment) error {
 	q := harness.HTTPQueue{API: d.httpAPI(), Topic: "http-jobs", Queue: queueGroup}
-	err := errors.Join(d.createExpiringTopic(ctx, q.Topic, nil), d.create(ctx, "cache", "sessions", 2, 3, "Quorum"),
+	err := errors.Join(d.createExpiringTopic(ctx, q.Topic, map[string]string{"felix.id.window.ms": steadyRetention}),
+		d.create(ctx, "cache", "sessions", 2, 3, "Quorum"),
 		d.felixctl(ctx, "queue set %s %s --order key --max-attempts 100 --visibility 5s", q.Topic, q.Queue))
 	w.pending = map[string]bool{}
 	w.add("jobs", 0)
@@ -189,7 +190,7 @@ func (w *httpWorkload) addJob(ctx context.Context, q harness.HTTPQueue, n int) {
 	job := strconv.Itoa(n)
 	w.setPending(job, true)
 	request := fmt.Sprintf("POST /topics/%s/records?key=%d&delay_ms=%d", q.Topic, n/3, n%3*1000)
-	if _, _, err := q.API.Do(ctx, request, nil, []byte(job)); err != nil {
+	if _, _, err := q.API.Do(ctx, request, http.Header{"Idempotency-Key": {job}}, []byte(job)); err != nil {
 		w.setPending(job, false)
 	}
 }
