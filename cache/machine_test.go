@@ -102,7 +102,7 @@ func (c testTable) putKeys(n, keyBytes int, put Request) {
 	}
 }
 
-// The expected sizes are those of docs/guides/cache.md.
+// The expected sizes are those of docs/reference/cache.md.
 func TestEntriesTakeTheDocumentedMemory(t *testing.T) {
 	for name, c := range map[string]struct {
 		durable bool

@@ -13,7 +13,7 @@ import (
 	"github.com/felixlog/felix/internal/testutil"
 )
 
-// The worker is that of docs/guides/queues.md, with a task that runs until it is interrupted.
+// The worker is that of docs/guides/share-consumers.md, with a task that runs until it is interrupted.
 func TestGuidesJavaWorkerStopsItsTaskWhenARenewalFails(t *testing.T) {
 	t.Parallel()
 	s, err := harness.NewFelix(harness.Options{Security: harness.Development})
@@ -24,7 +24,7 @@ func TestGuidesJavaWorkerStopsItsTaskWhenARenewalFails(t *testing.T) {
 	q.ctl("set", "--order", "key")
 	q.produce(q.kafka, keyedJobs(2, 1)...)
 
-	page := testutil.ReadFile(t, "../../docs/guides/queues.md")
+	page := testutil.ReadFile(t, "../../docs/guides/share-consumers.md")
 	program := strings.NewReplacer("127.0.0.1:9092", s.Addr(), "resizers", q.group, "images", q.topic,
 		`System.out.println("resizing " + job.value())`, `{
 			System.out.println("started");

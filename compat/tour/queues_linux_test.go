@@ -29,7 +29,8 @@ func TestQueueGuideWorks(t *testing.T) {
 		"python": `work python "$ROOT/compat/.cache/venv/bin/python" -u worker.python`,
 		"go":     `HOME=$BUILD_HOME go -C "$ROOT" build -o "$PWD/worker" "$PWD/worker.go"; work go ./worker`,
 	}
-	page := testutil.ReadFile(t, "../../docs/guides/queues.md")
+	page := testutil.ReadFile(t, "../../docs/guides/queues.md") +
+		testutil.ReadFile(t, "../../docs/guides/share-consumers.md")
 	var script strings.Builder
 	for _, m := range regexp.MustCompile("(?s)```(\\w+)\n(.*?)```").FindAllStringSubmatch(page, -1) {
 		switch language, code := m[1], m[2]; {
