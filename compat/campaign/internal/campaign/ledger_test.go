@@ -28,6 +28,7 @@ func TestLedgerKeepsOnlyTheRunsThatCampaignsRead(t *testing.T) {
 		{row("kill", 8, releaseMark+"of this release", failed), true},
 		{row("kill", 8, releaseMark+"passed before a later pass", "ok"), false},
 		{row("kill", 8, "outside the release check", failed), false},
+		{row("moves", 8, releaseMark+"continued", "ok"), true},
 		{row("kill", 1, "the last", "ok"), true},
 		{row("disk", 1, "the last that has passed", "ok"), true},
 		{row("disk", 1, "failed before a later failure", failed), false},
