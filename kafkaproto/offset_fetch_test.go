@@ -2,7 +2,10 @@ package kafkaproto
 
 import (
 	"fmt"
+	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -214,6 +217,53 @@ func TestOnlyACallerThatMayReadWaitsForAMirror(t *testing.T) {
 		resp := h.dial().roundTrip(req).(*kmsg.OffsetFetchResponse)
 		wantCode(t, fmt.Sprint(action), resp.Topics[0].Partitions[0].ErrorCode, want)
 	}
+}
+
+// slowMirrorGroups admits each client a fixed time after its first request.
+type slowMirrorGroups struct {
+	*fakeGroups
+	wait  time.Duration
+	began sync.Map
+}
+
+func (g *slowMirrorGroups) AdmitFetch(k groups.Key, _ *metadata.Topic, _ []int32, client string) error {
+	since, _ := g.began.LoadOrStore(k.Group+" "+client, time.Now())
+	if time.Since(since.(time.Time)) >= g.wait {
+		return nil
+	}
+	return &groups.WaitError{Mirror: "m", Since: since.(time.Time)}
+}
+
+func TestConsumersWithOneClientIDWaitSeparatelyForAMirrorUnlessOneReconnects(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const wait = 20 * time.Second
+		h := newFakePipeHarness(t, func(o *Options) { o.Groups = &slowMirrorGroups{fakeGroups: newFakeGroups(), wait: wait} })
+		h.backend.mu.Lock()
+		h.backend.addLocked(&metadata.Topic{
+			Tenant: testTenant, Namespace: "default", Name: "t", Durable: true, Mirror: &metadata.MirroredTopic{Name: "m"},
+		}, 1)
+		h.backend.mu.Unlock()
+		fetch := func(who string, c *client, group string, want errcode.Kind) *client {
+			t.Helper()
+			req := withVersion(kmsg.NewPtrOffsetFetchRequest(), 5)
+			req.Group, req.Topics = group, []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0}}}
+			wantCode(t, who, c.roundTrip(req).(*kmsg.OffsetFetchResponse).ErrorCode, want)
+			return c
+		}
+		disconnect := func(c *client) {
+			c.nc.Close()
+			synctest.Wait()
+		}
+		first := fetch("the first consumer", h.pipe(), "g", errcode.CoordinatorLoading)
+		time.Sleep(wait)
+		fetch("a second one beside it", h.pipe(), "g", errcode.CoordinatorLoading)
+		disconnect(first)
+		fetch("one of another group", h.pipe(), "other", errcode.CoordinatorLoading)
+		first = fetch("the first one on a new connection", h.pipe(), "g", errcode.OK)
+		fetch("its next request", first, "g", errcode.OK)
+		disconnect(first)
+		fetch("its successor", h.pipe(), "g", errcode.CoordinatorLoading)
+	})
 }
 
 func TestRequestForAllOffsetsWaitsOnlyForMirroredTopics(t *testing.T) {

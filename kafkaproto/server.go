@@ -44,6 +44,7 @@ type Server struct {
 
 	sessions    *fetchSessionCache
 	shares      *shareSessions
+	abandoned   abandonedWaits
 	autoCreates singleflight.Group // deduplicates concurrent auto-creation of a topic
 	wakes       wakeDispatcher
 
@@ -244,6 +245,7 @@ func (s *Server) startConn(c *conn) rejectReason {
 // removeConn unregisters a closed connection.
 func (s *Server) removeConn(c *conn) {
 	s.shares.closeConn(c)
+	s.abandoned.add(c.waiter)
 	s.mu.Lock()
 	s.conns.Remove(&c.node)
 	c.limit.Release()
