@@ -146,8 +146,28 @@ func TestCancellationsUseALimitedNumberOfSockets(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		f := newUpdateServer(t, func(wire.UpdateAction, uint32, int) {})
 		// A socket that is being closed overlaps with its successor.
-		q, ctx := distantTCPQueue(t, f.config(), 80*time.Millisecond, 2*16+4), testContext(t)
+		q, ctx := distantTCPQueue(t, f.config(), 80*time.Millisecond, 2*17+4), testContext(t)
 		updateAll(t, 1000, func(j client.Job) error { return errorOf(q.Cancel(ctx, 0, j.Offset)) })
+	})
+}
+
+func TestCancellationDoesNotWaitForAnotherShard(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		available := make(chan struct{})
+		f := newUpdateServer(t, func(_ wire.UpdateAction, shard uint32, _ int) {
+			if shard == 0 {
+				<-available
+			}
+		})
+		q, ctx := f.connect().Queue(client.Stream{Name: "jobs"}, "g"), testContext(t)
+		var blocked sync.WaitGroup
+		defer blocked.Wait()
+		defer close(available)
+		blocked.Go(func() { updateAll(t, 200, func(j client.Job) error { return errorOf(q.Cancel(ctx, 0, j.Offset)) }) })
+		time.Sleep(time.Second)
+		short, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		updateAll(t, 3, func(j client.Job) error { return errorOf(q.Cancel(short, 1, j.Offset)) })
 	})
 }
 
