@@ -21,10 +21,10 @@ var (
 // storeError is a failure of the object store. It matches its cause. Its text is for operators: it has no file paths,
 // but may repeat a message of the store, which can name accounts and hosts.
 type storeError struct {
-	text       *errcode.Error
-	cause      error
-	object     string // the name of the missing or corrupt object, if there is one
-	hasOffsets bool   // the text names the affected offsets
+	text   *errcode.Error
+	cause  error
+	object string     // the name of the missing or corrupt object, if there is one
+	end    ids.Offset // of the affected offsets, or 0 unless the text names them
 }
 
 func newStoreError(text string, cause error) *storeError {
@@ -54,12 +54,18 @@ func objectError(verb, name string, err error) error {
 // gapError describes offsets that the manifest does not cover.
 func gapError(base, end ids.Offset) error {
 	err := newStoreError(fmt.Sprintf("no object has the offsets %d to %d", base, end-1), errMissing)
-	err.hasOffsets = true
+	err.end = end
 	return err
 }
 
 // isDamage reports whether err means that an object is missing or corrupt, so that a retry will not help.
 func isDamage(err error) bool { return errors.Is(err, errMissing) || errors.Is(err, errCorrupt) }
+
+// isDamageBelow reports whether err is damage whose offsets are known, and all below start.
+func isDamageBelow(err error, start ids.Offset) bool {
+	damage, ok := errors.AsType[*storeError](err)
+	return ok && damage.end > 0 && damage.end <= start
+}
 
 func ignoreDamage(err error) error {
 	if isDamage(err) {
@@ -72,12 +78,12 @@ func ignoreDamage(err error) error {
 // skip them. It keeps any offsets that err already has.
 func withOffsets(err error, base, end ids.Offset) error {
 	damage, ok := errors.AsType[*storeError](err)
-	if !ok || !isDamage(err) || damage.hasOffsets {
+	if !ok || !isDamage(err) || damage.end > 0 {
 		return err
 	}
 	next := *damage
 	next.text = errcode.New(errcode.StorageFailed, fmt.Sprintf("%s (offsets %d to %d)", damage.text, base, end-1))
-	next.hasOffsets = true
+	next.end = end
 	return &next
 }
 

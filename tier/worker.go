@@ -251,6 +251,9 @@ func (w *worker) planLocked(p *plan, b replica.Bounds) {
 	if hasGap { // only an audit's repair accounts for the offsets in between, and uploads wait for it
 		w.requestRecentAuditLocked()
 	}
+	if w.audits.running == nil && isDamageBelow(w.failures[OpAudit].err, t.Start) {
+		w.requestAuditLocked() // the damaged records have been deleted, and the status must stop naming them
+	}
 	p.audit = w.audits.isDue(time.Now())
 	switch {
 	case t.Manifest == "":

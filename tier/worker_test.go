@@ -416,6 +416,11 @@ func TestDamageLeavesTheStatusSoonAfterItHasEnded(t *testing.T) {
 			_, err := f.Check(f.t.Context(), f.shard, false)
 			must(f.t, err)
 		},
+		"its records are deleted": func(f *nodeFixture, _ func()) { must(f.t, f.deleteRecords(20)) },
+		"its records expire": func(f *nodeFixture, _ func()) {
+			f.configure("retention.bytes=1")
+			f.settle()
+		},
 		"the loss is accepted": func(f *nodeFixture, _ func()) {
 			must(f.t, f.AcceptLoss(f.t.Context(), f.shard, Range{10, 20}))
 			f.expectProblems("when the command returns")
