@@ -3,10 +3,14 @@ package main
 import (
 	"os"
 	"os/signal"
+	"sync/atomic"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
+
+const foregroundPollInterval = 500 * time.Millisecond
 
 // watchForeground returns the function for server.Process.InForeground. Call it before handling any signal, which
 // hides that the signal was ignored.
@@ -16,12 +20,30 @@ func watchForeground() func() bool {
 	if signal.Ignored(syscall.SIGHUP) || signal.Ignored(syscall.SIGINT) || os.Getpid() == 1 {
 		return nil
 	}
-	atStart, _ := inForeground()
-	return func() bool {
-		if now, hasTerminal := inForeground(); hasTerminal {
-			return now
+	return trackForeground(inForeground)
+}
+
+// trackForeground returns a function that reports the result of query, or its last one before the terminal was closed.
+// A closed terminal can no longer be queried, and fg sends no signal to a running job, so it polls until then.
+func trackForeground(query func() (foreground, hasTerminal bool)) func() bool {
+	var last atomic.Bool
+	update := func() bool {
+		foreground, hasTerminal := query()
+		if hasTerminal {
+			last.Store(foreground)
 		}
-		return atStart // a closed terminal can no longer be queried
+		return hasTerminal
+	}
+	var poll func()
+	poll = func() {
+		if update() {
+			time.AfterFunc(foregroundPollInterval, poll)
+		}
+	}
+	poll()
+	return func() bool {
+		update()
+		return last.Load()
 	}
 }
 

@@ -6,8 +6,10 @@ import (
 	"os/signal"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -64,6 +66,26 @@ func TestClosedTerminalStopsOnlyADevelopmentNodeInItsForeground(t *testing.T) {
 				testutil.Must(t, cmd.Wait())
 			} else if text := testutil.ReadFile(t, out.Name()); strings.Contains(text, "draining") {
 				t.Errorf("the node stopped:\n%s", text)
+			}
+		})
+	}
+}
+
+func TestClosedTerminalCountsWithItsLatestForegroundJob(t *testing.T) {
+	for _, atEnd := range []bool{true, false} { // after fg, and after bg
+		synctest.Test(t, func(t *testing.T) {
+			var foreground, closed atomic.Bool
+			foreground.Store(!atEnd)
+			wasInForeground := trackForeground(func() (bool, bool) {
+				return foreground.Load() && !closed.Load(), !closed.Load()
+			})
+			time.Sleep(time.Minute)
+			foreground.Store(atEnd)
+			time.Sleep(time.Second)
+			closed.Store(true)
+			time.Sleep(time.Second)
+			if got := wasInForeground(); got != atEnd {
+				t.Errorf("got %t, want %t", got, atEnd)
 			}
 		})
 	}
