@@ -242,7 +242,7 @@ func (f *failure) deniedRemedy() string {
 			"a directory that only Felix uses; if Felix already has files there, give only those to this user"
 	}
 	if o.uid == 0 {
-		remedy += "if root does not need it, as after a command that was run with sudo, "
+		remedy += "if only Felix uses it, as after a command that was run with sudo, "
 	} else {
 		remedy += "run the command as that user, or, if that user no longer needs it, "
 	}
@@ -263,9 +263,8 @@ func (f *failure) chownFor(target string, previous owner) string {
 	}
 	entries, err := os.ReadDir(target)
 	if err != nil {
-		// Felix's directories are private, so often only their name or location identifies them.
-		leftBySudo := previous.uid == 0 && f.isInOwnDir(target)
-		if leftBySudo || strings.Contains(filepath.Base(target), "felix") {
+		// Felix's directories are private, so often only their name identifies them.
+		if strings.Contains(filepath.Base(target), "felix") {
 			return "chown -R"
 		}
 		if previous.uid == 0 { // root keeps its access, and the next attempt can see whose files are inside
