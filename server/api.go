@@ -44,6 +44,7 @@ func (n *Node) serveAPI(consoleBrokers, apiBrokers *brokers.Client, now func() t
 	if n.config.Development {
 		developer = auth.DeveloperPrincipal
 	}
+	leaders := leader.Client{RPC: n.rpc, Image: n.controller.Image}
 	opts := api.Options{
 		Controller: n.controller, Verifier: n.auth.api, TLS: conf,
 		DefaultReplicationFactor: n.seeder.DefaultReplicationFactor,
@@ -62,8 +63,8 @@ func (n *Node) serveAPI(consoleBrokers, apiBrokers *brokers.Client, now func() t
 		SchemaRejections: n.schemaRejections, SchemaRegistryOff: l.schemas == nil,
 
 		Mirrors: n.services.mirrors, Queues: n.queueLister(), Console: web, QueueDefaults: n.config.Queues.Defaults(),
-		Release: release.Cluster{Client: leader.Client{RPC: n.rpc, Image: n.controller.Image}}.Release,
-		Shards:  action.Cluster{Client: leader.Client{RPC: n.rpc, Image: n.controller.Image}}, Kafka: apiBrokers.Connect,
+		Release: release.Cluster{Client: leaders}.Release, KeepSchedules: release.Cluster{Client: leaders}.KeepSchedules,
+		Shards: action.Cluster{Client: leaders}, Kafka: apiBrokers.Connect,
 		Access: n.auth.access, Audit: n.auth.audit, Providers: n.auth.providers,
 		TokenTTL: c.TokenTTL, RefreshTokenTTL: c.RefreshTokenTTL,
 		Bootstrap: api.BootstrapOptions{

@@ -9,7 +9,7 @@ import (
 	"github.com/felixlog/felix/internal/testhttp"
 )
 
-func TestSchedulePausesOnlyWhileItsAuthorExistsAndMayNotWrite(t *testing.T) {
+func TestSchedulePausesWhileItsAuthorMayNotWrite(t *testing.T) {
 	f := newAccessFixture(t)
 	const publish, path = "stream.publish stream:default/default/public", " /topics/public/schedules/"
 	as := func(user string) testhttp.Client {
@@ -36,12 +36,39 @@ func TestSchedulePausesOnlyWhileItsAuthorExistsAndMayNotWrite(t *testing.T) {
 	expectPaused("after another user has set it", "a", false)
 	f.policy("POST", "deny kafka.write kafka-topic:default/public", "user:bob")
 	expectPaused("after a denial", "a", true)
-	f.admin("DELETE /users/bob", nil)
-	expectPaused("after the user's deletion", "a", false)
+	f.policy("DELETE", "deny kafka.write kafka-topic:default/public", "user:bob")
+	expectPaused("after the end of the denial", "a", false)
 
 	// The groups of a provider are known only while their member is signed in.
 	f.policy("POST", publish, staff)
 	token := f.login(apitypes.TokenRequest{Audience: new(auth.AudienceBroker)}).token
 	set(testhttp.Client{T: t, Addr: f.Addrs().HTTP, Headers: []string{"Authorization: Bearer " + token}}, "group")
 	expectPaused("with a group's permission", "group", false)
+}
+
+func TestDeletingAUserNeitherPausesNorResumesItsSchedules(t *testing.T) {
+	f := newAccessFixture(t)
+	const publish, path = "stream.publish stream:default/default/public", " /topics/public/schedules/"
+	as := func(user string) testhttp.Client {
+		return testhttp.Client{T: t, Addr: user + ":" + userSecret + "@" + f.Addrs().HTTP}
+	}
+	expectPaused := func(user string, want bool) {
+		t.Helper()
+		if got := as("app").Expect(200, "", "GET"+path+user, "").Body; strings.Contains(got, "paused") != want {
+			t.Errorf("got %s, want it paused: %t", got, want)
+		}
+	}
+	for _, user := range []string{"leaver", "revoked", "other"} {
+		f.addUser("default", user)
+		f.policy("POST", publish, "user:"+user)
+		as(user).Expect(200, "", "PUT"+path+user, `{"cron":"@yearly"}`)
+	}
+	f.policy("DELETE", publish, "user:revoked")
+	f.admin("DELETE /users/revoked", nil)
+	expectPaused("revoked", true)
+	f.admin("DELETE /users/leaver", nil)
+	expectPaused("leaver", false)
+	expectPaused("revoked", true)
+	f.policy("DELETE", publish, "user:other")
+	expectPaused("other", true)
 }

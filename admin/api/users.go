@@ -1,9 +1,12 @@
 package api
 
 import (
+	"context"
 	"net/http"
 	"slices"
 	"time"
+
+	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
@@ -182,7 +185,30 @@ func deleteUser(c *call) (response, error) {
 	if u := c.image.User(c.params["tenant"], c.params["user"]); u != nil && c.usesSecret(u.Credentials) {
 		return response{}, lockout("delete the user as another administrator")
 	}
-	return c.execute(metadata.DeleteUser{Tenant: c.params["tenant"], Name: c.params["user"]})
+	if err := c.syncImage(); err != nil { // keepSchedules must see the latest revocations
+		return response{}, err
+	}
+	resp, err := c.execute(metadata.DeleteUser{Tenant: c.params["tenant"], Name: c.params["user"]})
+	if err == nil {
+		c.keepSchedules(c.params["tenant"], c.params["user"])
+	}
+	return resp, err
+}
+
+// keepSchedules lets those schedules of a deleted user continue that were not paused in c.image. It follows the
+// deletion, so that a failure can pause a schedule, but can neither resume one nor delay the revocation.
+func (c *call) keepSchedules(tenant, user string) {
+	opts := &c.server.opts
+	if opts.KeepSchedules == nil {
+		return
+	}
+	selects := func(t *metadata.Topic, author string) bool {
+		return opts.Access.KeepsSchedule(c.image, user, t, author)
+	}
+	if n := opts.KeepSchedules(context.WithoutCancel(c.ctx), tenant, selects); n > 0 {
+		c.server.logger.Warn("a deleted user's schedules on unavailable topics are paused: see felixctl cluster status",
+			zap.String("tenant", tenant), zap.String("user", user), zap.Int("topics", n))
+	}
 }
 
 func addSecret(c *call) (response, error) {

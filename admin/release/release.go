@@ -69,7 +69,13 @@ type Node struct {
 }
 
 // Serve lets controllers release the state in the shards that this node leads.
-func (n Node) Serve(e *rpc.Endpoint) (stop func()) { return shardMethod.Handle(e, n.release) }
+func (n Node) Serve(e *rpc.Endpoint) (stop func()) {
+	stopShards, stopAuthors := shardMethod.Handle(e, n.release), authorsMethod.Handle(e, n.releaseAuthors)
+	return func() {
+		stopShards()
+		stopAuthors()
+	}
+}
 
 func (n Node) release(ctx context.Context, _ ids.NodeID, req request) (found items, err error) {
 	as := func(kind string) *budget.Release {
@@ -86,17 +92,28 @@ func (n Node) release(ctx context.Context, _ ids.NodeID, req request) (found ite
 		err = errNoListener
 	case id.Topic == metadata.GroupsTopicID:
 		err = n.Groups.Release(ctx, id, as("Kafka group"))
-	case !n.Broker.Files().HasLog(id.WithKind(ids.QueueLog)):
-		// Most shards have no queue log, and loading their queues would create one. Only the leader can tell.
-		_, err = n.Broker.Term(id)
-	case n.Queues == nil:
-		err = errNoListener
 	default:
+		if has, err := n.hasQueueLog(id); !has {
+			return nil, err
+		}
 		if err = n.Queues.Release(ctx, id, as("queue group shard")); err == nil {
 			err = n.Queues.ReleaseSchedules(ctx, id, as("schedule"))
 		}
 	}
 	return found, err
+}
+
+// hasQueueLog reports whether a shard has a queue log. Most have none, and loading their queues would create one. It
+// fails unless this node can tell, and can serve the log.
+func (n Node) hasQueueLog(id ids.ShardID) (bool, error) {
+	switch {
+	case !n.Broker.Files().HasLog(id.WithKind(ids.QueueLog)):
+		_, err := n.Broker.Term(id) // a node that is not the leader may lack the log
+		return false, err
+	case n.Queues == nil:
+		return false, errNoListener
+	}
+	return true, nil
 }
 
 // Cluster releases accounts on all nodes.
@@ -108,7 +125,7 @@ func (c Cluster) Release(ctx context.Context, r apitypes.Release, dryRun bool) a
 	defer cancel()
 	m, out, all := c.Image(), apitypes.Released{DryRun: dryRun}, items{}
 	var mu sync.Mutex // guards out and all
-	release := func(id ids.ShardID) error {
+	callEach(shardsByLeader(m, r), func(id ids.ShardID) {
 		req := request{id, r.Tenant, r.User, r.Force, dryRun}
 		found, err := leader.Call(ctx, c.Client, shardMethod, id, req)
 		mu.Lock()
@@ -118,25 +135,12 @@ func (c Cluster) Release(ctx context.Context, r apitypes.Release, dryRun bool) a
 				out.Errors = append(out.Errors, fmt.Sprintf("partition %d of %s: %s",
 					id.Partition, m.TopicByID(id.Topic).FullName(), errcode.ClientMessage(err)))
 			}
-			return nil // found may list deletions that were not committed
+			return // found may list deletions that were not committed
 		}
 		for _, it := range found {
 			all.add(it.Kind, it.Kept, it.Count, it.Names...)
 		}
-		return nil
-	}
-	var leaders sync.WaitGroup
-	for _, shards := range shardsByLeader(m, r) {
-		leaders.Go(func() { // a leader that does not respond must not delay the others
-			var calls errgroup.Group
-			calls.SetLimit(callsPerLeader)
-			for _, id := range shards {
-				calls.Go(func() error { return release(id) })
-			}
-			_ = calls.Wait() // release never fails
-		})
-	}
-	leaders.Wait()
+	})
 	slices.SortFunc(all, func(a, b apitypes.ReleasedItem) int {
 		return cmp.Or(cmp.Compare(a.Kept, b.Kept), cmp.Compare(a.Kind, b.Kind))
 	})
@@ -148,6 +152,25 @@ func (c Cluster) Release(ctx context.Context, r apitypes.Release, dryRun bool) a
 	}
 	out.Items = all
 	return out
+}
+
+// callEach runs call concurrently for the shards of each leader, and waits for all calls.
+func callEach(byLeader map[ids.BrokerID][]ids.ShardID, call func(ids.ShardID)) {
+	var leaders sync.WaitGroup
+	for _, shards := range byLeader {
+		leaders.Go(func() { // a leader that does not respond must not delay the others
+			var calls errgroup.Group
+			calls.SetLimit(callsPerLeader)
+			for _, id := range shards {
+				calls.Go(func() error {
+					call(id)
+					return nil
+				})
+			}
+			_ = calls.Wait() // no call fails
+		})
+	}
+	leaders.Wait()
 }
 
 // shardsByLeader returns the shards that can have state that r selects.

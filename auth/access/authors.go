@@ -64,13 +64,25 @@ func ScheduleAuthor(m *metadata.Image, id *auth.Identity, namespace, topic strin
 	return encodeAuthor(m, id)
 }
 
-// CheckScheduleAuthor fails while author, which is a result of ScheduleAuthor, exists and may not write to t.
+// CheckScheduleAuthor fails while author, which is a result of ScheduleAuthor, may not write to t.
 func (a *Authority) CheckScheduleAuthor(m *metadata.Image, t *metadata.Topic, author string) error {
-	principal, g := a.authorGrants(m, t.Tenant, author)
-	// Deleting a user, as when someone leaves or a credential is replaced, must not stop the nightly jobs.
-	if g == nil || g.AllowedTopic(auth.KafkaWrite, t.Namespace, t.Name) {
-		return nil
+	switch principal, g := a.authorGrants(m, t.Tenant, author); {
+	case g == nil:
+		// The deletion has removed the rules that show whether the user could still write. If it could, the schedule
+		// stops naming it; see KeepsSchedule.
+		return errcode.Newf(errcode.UnauthorizedTopic, "paused, because its author %s was deleted: "+
+			"take the schedule over by setting it as another user", principal)
+	case !g.AllowedTopic(auth.KafkaWrite, t.Namespace, t.Name):
+		return errcode.Newf(errcode.UnauthorizedTopic, "paused, because its author %s may no longer write to %s: "+
+			"grant that again, or take the schedule over by setting it as another user", principal, t.FullName())
 	}
-	return errcode.Newf(errcode.UnauthorizedTopic, "paused, because its author %s may no longer write to %s: "+
-		"grant that again, or take the schedule over by setting it as another user", principal, t.FullName())
+	return nil
+}
+
+// KeepsSchedule reports whether author is the given user, and could write to t in the metadata before the user's
+// deletion. Such a schedule must continue, so that nightly jobs do not stop when someone leaves.
+func (a *Authority) KeepsSchedule(before *metadata.Image, user string, t *metadata.Topic, author string) bool {
+	principal, g := a.authorGrants(before, t.Tenant, author)
+	return strings.TrimPrefix(principal, metadata.UserPrefix) == user &&
+		g != nil && g.AllowedTopic(auth.KafkaWrite, t.Namespace, t.Name)
 }

@@ -11,7 +11,7 @@
 //   - A schedule's progress advances only after its tick is committed, so a crash cannot lose a tick.
 //   - A tick whose progress is not stored has an offset at or above the table's stored mark. The stream is searched
 //     from there before another tick is written or a schedule changes, so a change of leader repeats no tick.
-//   - A schedule does not change while its tick is in flight.
+//   - A schedule's timing and record do not change while its tick is in flight.
 //   - A table has at most one task that writes ticks, and none while no tick is due.
 //
 // # Locking

@@ -219,7 +219,7 @@ func (k *tick) succeed(offset ids.Offset, epoch ids.LeaderEpoch, writtenMs int64
 func (t *Table) finish(k *tick) {
 	s := k.s
 	s.inFlight = false
-	if s.def != k.def {
+	if s.def == nil {
 		return // an operator has released the author's memory
 	}
 	if k.err == nil {

@@ -259,3 +259,21 @@ func TestSchedulesShareAQuotaWithoutStarving(t *testing.T) {
 		h.equal("the next to tick", h.since(h.get("1").LastMs), 1600*time.Millisecond)
 	})
 }
+
+func TestReleasedAuthorIsNoLongerCheckedEvenIfItsTickWasInFlight(t *testing.T) {
+	run(t, func(h *harness) {
+		h.put("anns", every(time.Minute))
+		h.ok(h.tryPut("bobs", every(time.Minute), "", schedule.Author{Principal: "User:bob", User: "bob", Access: "bob"}))
+		h.deny("bob", true)
+		release := h.holdTicks()
+		h.advance(time.Minute)
+		others, err := h.queues.ReleaseScheduleAuthors(h.ctx, h.topic.Shard(0), []string{"ann"})
+		h.ok(err)
+		h.equal("other authors", others, "[bob]")
+		h.deny("ann", true)
+		release()
+		h.advance(time.Minute)
+		h.restartAfter(time.Minute)
+		h.wantTicks("anns@1m0s anns@2m0s anns@3m0s")
+	})
+}

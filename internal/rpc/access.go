@@ -26,6 +26,8 @@ var access = map[string]role{
 	"Controller.MaxMetadataVersion": controller,
 	// This deletes any tenant's groups and transactional IDs.
 	"Release.Shard": controller,
+	// This exempts any tenant's schedules from the check of their author.
+	"Release.ScheduleAuthors": controller,
 	// These delete the records and queues of any tenant, and reveal their number.
 	"Actions.Inspect": controller,
 	"Actions.Apply":   controller,

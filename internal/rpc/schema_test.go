@@ -15,6 +15,7 @@ var addedCalls = testutil.Schema{
 	"rpc Queues.ReadPage(QueuePageQuery) QueuePage":                          3,
 	"rpc Queues.CreateIfEmpty(QueueSeek) Empty":                              3,
 	"rpc Schedules.ApplyPage(SchedulePageUpdate) ScheduleCheckpoint":         3,
+	"rpc Release.ScheduleAuthors(ScheduleAuthorsRequest) Strings":            3,
 	"rpc ShareGroups.Subscription(ShareSubscriptionQuery) ShareSubscription": 3,
 	"rpc Schemas.Check(SchemaCheck) SchemaCheckResults":                      3,
 	"rpc Broker.SchemaRejections(Bytes) SchemaRejectionSummary":              3,

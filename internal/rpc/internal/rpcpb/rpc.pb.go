@@ -3771,6 +3771,58 @@ func (x *ActionChange) GetReadsKafkaGroup() bool {
 	return false
 }
 
+type ScheduleAuthorsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         *ShardID               `protobuf:"bytes,1,opt,name=shard" json:"shard,omitempty"`
+	Authors       []string               `protobuf:"bytes,2,rep,name=authors" json:"authors,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduleAuthorsRequest) Reset() {
+	*x = ScheduleAuthorsRequest{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduleAuthorsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduleAuthorsRequest) ProtoMessage() {}
+
+func (x *ScheduleAuthorsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduleAuthorsRequest.ProtoReflect.Descriptor instead.
+func (*ScheduleAuthorsRequest) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59}
+}
+
+func (x *ScheduleAuthorsRequest) GetShard() *ShardID {
+	if x != nil {
+		return x.Shard
+	}
+	return nil
+}
+
+func (x *ScheduleAuthorsRequest) GetAuthors() []string {
+	if x != nil {
+		return x.Authors
+	}
+	return nil
+}
+
 type ReleaseRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Shard         *ShardID               `protobuf:"bytes,1,opt,name=shard" json:"shard,omitempty"`
@@ -3784,7 +3836,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3796,7 +3848,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3809,7 +3861,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ReleaseRequest) GetShard() *ShardID {
@@ -3856,7 +3908,7 @@ type ReleasedItems struct {
 
 func (x *ReleasedItems) Reset() {
 	*x = ReleasedItems{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3868,7 +3920,7 @@ func (x *ReleasedItems) String() string {
 func (*ReleasedItems) ProtoMessage() {}
 
 func (x *ReleasedItems) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3881,7 +3933,7 @@ func (x *ReleasedItems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleasedItems.ProtoReflect.Descriptor instead.
 func (*ReleasedItems) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ReleasedItems) GetItems() []*ReleasedItems_Item {
@@ -3903,7 +3955,7 @@ type Enlistment struct {
 
 func (x *Enlistment) Reset() {
 	*x = Enlistment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3915,7 +3967,7 @@ func (x *Enlistment) String() string {
 func (*Enlistment) ProtoMessage() {}
 
 func (x *Enlistment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3928,7 +3980,7 @@ func (x *Enlistment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment.ProtoReflect.Descriptor instead.
 func (*Enlistment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Enlistment) GetKey() *Enlistment_Key {
@@ -3969,7 +4021,7 @@ type Enlisted struct {
 
 func (x *Enlisted) Reset() {
 	*x = Enlisted{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3981,7 +4033,7 @@ func (x *Enlisted) String() string {
 func (*Enlisted) ProtoMessage() {}
 
 func (x *Enlisted) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3994,7 +4046,7 @@ func (x *Enlisted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlisted.ProtoReflect.Descriptor instead.
 func (*Enlisted) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Enlisted) GetMissing() []*ShardID {
@@ -4021,7 +4073,7 @@ type MarkerRequest struct {
 
 func (x *MarkerRequest) Reset() {
 	*x = MarkerRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4033,7 +4085,7 @@ func (x *MarkerRequest) String() string {
 func (*MarkerRequest) ProtoMessage() {}
 
 func (x *MarkerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4046,7 +4098,7 @@ func (x *MarkerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest.ProtoReflect.Descriptor instead.
 func (*MarkerRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *MarkerRequest) GetMarker() *MarkerRequest_Marker {
@@ -4072,7 +4124,7 @@ type MarkerResults struct {
 
 func (x *MarkerResults) Reset() {
 	*x = MarkerResults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4084,7 +4136,7 @@ func (x *MarkerResults) String() string {
 func (*MarkerResults) ProtoMessage() {}
 
 func (x *MarkerResults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4097,7 +4149,7 @@ func (x *MarkerResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerResults.ProtoReflect.Descriptor instead.
 func (*MarkerResults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *MarkerResults) GetErrors() []*Error {
@@ -4118,7 +4170,7 @@ type ResolveRequest struct {
 
 func (x *ResolveRequest) Reset() {
 	*x = ResolveRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4130,7 +4182,7 @@ func (x *ResolveRequest) String() string {
 func (*ResolveRequest) ProtoMessage() {}
 
 func (x *ResolveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4143,7 +4195,7 @@ func (x *ResolveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveRequest.ProtoReflect.Descriptor instead.
 func (*ResolveRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ResolveRequest) GetShard() int32 {
@@ -4179,7 +4231,7 @@ type QueueCheckpoint struct {
 
 func (x *QueueCheckpoint) Reset() {
 	*x = QueueCheckpoint{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4191,7 +4243,7 @@ func (x *QueueCheckpoint) String() string {
 func (*QueueCheckpoint) ProtoMessage() {}
 
 func (x *QueueCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4204,7 +4256,7 @@ func (x *QueueCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueCheckpoint.ProtoReflect.Descriptor instead.
 func (*QueueCheckpoint) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *QueueCheckpoint) GetJournal() uint64 {
@@ -4247,7 +4299,7 @@ type QueuePageQuery struct {
 
 func (x *QueuePageQuery) Reset() {
 	*x = QueuePageQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4259,7 +4311,7 @@ func (x *QueuePageQuery) String() string {
 func (*QueuePageQuery) ProtoMessage() {}
 
 func (x *QueuePageQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4272,7 +4324,7 @@ func (x *QueuePageQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePageQuery.ProtoReflect.Descriptor instead.
 func (*QueuePageQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *QueuePageQuery) GetShard() *ShardID {
@@ -4312,7 +4364,7 @@ type QueuePage struct {
 
 func (x *QueuePage) Reset() {
 	*x = QueuePage{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4324,7 +4376,7 @@ func (x *QueuePage) String() string {
 func (*QueuePage) ProtoMessage() {}
 
 func (x *QueuePage) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4337,7 +4389,7 @@ func (x *QueuePage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePage.ProtoReflect.Descriptor instead.
 func (*QueuePage) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *QueuePage) GetPage() []byte {
@@ -4360,7 +4412,7 @@ type QueuePageUpdate struct {
 
 func (x *QueuePageUpdate) Reset() {
 	*x = QueuePageUpdate{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4372,7 +4424,7 @@ func (x *QueuePageUpdate) String() string {
 func (*QueuePageUpdate) ProtoMessage() {}
 
 func (x *QueuePageUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4385,7 +4437,7 @@ func (x *QueuePageUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePageUpdate.ProtoReflect.Descriptor instead.
 func (*QueuePageUpdate) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *QueuePageUpdate) GetShard() *ShardID {
@@ -4433,7 +4485,7 @@ type QueuePageResult struct {
 
 func (x *QueuePageResult) Reset() {
 	*x = QueuePageResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4445,7 +4497,7 @@ func (x *QueuePageResult) String() string {
 func (*QueuePageResult) ProtoMessage() {}
 
 func (x *QueuePageResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4458,7 +4510,7 @@ func (x *QueuePageResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePageResult.ProtoReflect.Descriptor instead.
 func (*QueuePageResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *QueuePageResult) GetLocal() bool {
@@ -4485,7 +4537,7 @@ type ScheduleCheckpoint struct {
 
 func (x *ScheduleCheckpoint) Reset() {
 	*x = ScheduleCheckpoint{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4497,7 +4549,7 @@ func (x *ScheduleCheckpoint) String() string {
 func (*ScheduleCheckpoint) ProtoMessage() {}
 
 func (x *ScheduleCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4510,7 +4562,7 @@ func (x *ScheduleCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleCheckpoint.ProtoReflect.Descriptor instead.
 func (*ScheduleCheckpoint) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ScheduleCheckpoint) GetJournal() int64 {
@@ -4537,7 +4589,7 @@ type SchedulePageUpdate struct {
 
 func (x *SchedulePageUpdate) Reset() {
 	*x = SchedulePageUpdate{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4549,7 +4601,7 @@ func (x *SchedulePageUpdate) String() string {
 func (*SchedulePageUpdate) ProtoMessage() {}
 
 func (x *SchedulePageUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4562,7 +4614,7 @@ func (x *SchedulePageUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SchedulePageUpdate.ProtoReflect.Descriptor instead.
 func (*SchedulePageUpdate) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *SchedulePageUpdate) GetTopic() []byte {
@@ -4591,7 +4643,7 @@ type ScheduleDefinition struct {
 
 func (x *ScheduleDefinition) Reset() {
 	*x = ScheduleDefinition{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4603,7 +4655,7 @@ func (x *ScheduleDefinition) String() string {
 func (*ScheduleDefinition) ProtoMessage() {}
 
 func (x *ScheduleDefinition) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4616,7 +4668,7 @@ func (x *ScheduleDefinition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleDefinition.ProtoReflect.Descriptor instead.
 func (*ScheduleDefinition) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ScheduleDefinition) GetName() string {
@@ -4660,7 +4712,7 @@ type ShareSubscriptionQuery struct {
 
 func (x *ShareSubscriptionQuery) Reset() {
 	*x = ShareSubscriptionQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4672,7 +4724,7 @@ func (x *ShareSubscriptionQuery) String() string {
 func (*ShareSubscriptionQuery) ProtoMessage() {}
 
 func (x *ShareSubscriptionQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4685,7 +4737,7 @@ func (x *ShareSubscriptionQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareSubscriptionQuery.ProtoReflect.Descriptor instead.
 func (*ShareSubscriptionQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ShareSubscriptionQuery) GetTenant() string {
@@ -4733,7 +4785,7 @@ type ShareSubscription struct {
 
 func (x *ShareSubscription) Reset() {
 	*x = ShareSubscription{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4745,7 +4797,7 @@ func (x *ShareSubscription) String() string {
 func (*ShareSubscription) ProtoMessage() {}
 
 func (x *ShareSubscription) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4758,7 +4810,7 @@ func (x *ShareSubscription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareSubscription.ProtoReflect.Descriptor instead.
 func (*ShareSubscription) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ShareSubscription) GetPartitions() int64 {
@@ -4787,7 +4839,7 @@ type WorkerLockRequest struct {
 
 func (x *WorkerLockRequest) Reset() {
 	*x = WorkerLockRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4799,7 +4851,7 @@ func (x *WorkerLockRequest) String() string {
 func (*WorkerLockRequest) ProtoMessage() {}
 
 func (x *WorkerLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4812,7 +4864,7 @@ func (x *WorkerLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerLockRequest.ProtoReflect.Descriptor instead.
 func (*WorkerLockRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *WorkerLockRequest) GetGroup() string {
@@ -4852,7 +4904,7 @@ type WorkerLockResponse struct {
 
 func (x *WorkerLockResponse) Reset() {
 	*x = WorkerLockResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4864,7 +4916,7 @@ func (x *WorkerLockResponse) String() string {
 func (*WorkerLockResponse) ProtoMessage() {}
 
 func (x *WorkerLockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4877,7 +4929,7 @@ func (x *WorkerLockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerLockResponse.ProtoReflect.Descriptor instead.
 func (*WorkerLockResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *WorkerLockResponse) GetRefused() bool {
@@ -4897,7 +4949,7 @@ type QueueRef struct {
 
 func (x *QueueRef) Reset() {
 	*x = QueueRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4909,7 +4961,7 @@ func (x *QueueRef) String() string {
 func (*QueueRef) ProtoMessage() {}
 
 func (x *QueueRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4922,7 +4974,7 @@ func (x *QueueRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueRef.ProtoReflect.Descriptor instead.
 func (*QueueRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *QueueRef) GetShard() *ShardID {
@@ -4952,7 +5004,7 @@ type QueueSeek struct {
 
 func (x *QueueSeek) Reset() {
 	*x = QueueSeek{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4964,7 +5016,7 @@ func (x *QueueSeek) String() string {
 func (*QueueSeek) ProtoMessage() {}
 
 func (x *QueueSeek) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4977,7 +5029,7 @@ func (x *QueueSeek) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSeek.ProtoReflect.Descriptor instead.
 func (*QueueSeek) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *QueueSeek) GetShard() *ShardID {
@@ -5024,7 +5076,7 @@ type QueueGroups struct {
 
 func (x *QueueGroups) Reset() {
 	*x = QueueGroups{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5036,7 +5088,7 @@ func (x *QueueGroups) String() string {
 func (*QueueGroups) ProtoMessage() {}
 
 func (x *QueueGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5049,7 +5101,7 @@ func (x *QueueGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueGroups.ProtoReflect.Descriptor instead.
 func (*QueueGroups) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *QueueGroups) GetGroups() map[string]*QueueInfo {
@@ -5086,7 +5138,7 @@ type QueueInfo struct {
 
 func (x *QueueInfo) Reset() {
 	*x = QueueInfo{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5098,7 +5150,7 @@ func (x *QueueInfo) String() string {
 func (*QueueInfo) ProtoMessage() {}
 
 func (x *QueueInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5111,7 +5163,7 @@ func (x *QueueInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueInfo.ProtoReflect.Descriptor instead.
 func (*QueueInfo) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *QueueInfo) GetPosition() int64 {
@@ -5260,7 +5312,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5272,7 +5324,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5285,7 +5337,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *DeadLetter) GetOffset() int64 {
@@ -5332,7 +5384,7 @@ type DeadLetterList struct {
 
 func (x *DeadLetterList) Reset() {
 	*x = DeadLetterList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5344,7 +5396,7 @@ func (x *DeadLetterList) String() string {
 func (*DeadLetterList) ProtoMessage() {}
 
 func (x *DeadLetterList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5357,7 +5409,7 @@ func (x *DeadLetterList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterList.ProtoReflect.Descriptor instead.
 func (*DeadLetterList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *DeadLetterList) GetValues() []*DeadLetter {
@@ -5379,7 +5431,7 @@ type DeadLetterCopy struct {
 
 func (x *DeadLetterCopy) Reset() {
 	*x = DeadLetterCopy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5391,7 +5443,7 @@ func (x *DeadLetterCopy) String() string {
 func (*DeadLetterCopy) ProtoMessage() {}
 
 func (x *DeadLetterCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5404,7 +5456,7 @@ func (x *DeadLetterCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterCopy.ProtoReflect.Descriptor instead.
 func (*DeadLetterCopy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *DeadLetterCopy) GetSource() *ShardID {
@@ -5447,7 +5499,7 @@ type DeadLetterQuery struct {
 
 func (x *DeadLetterQuery) Reset() {
 	*x = DeadLetterQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5459,7 +5511,7 @@ func (x *DeadLetterQuery) String() string {
 func (*DeadLetterQuery) ProtoMessage() {}
 
 func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5472,7 +5524,7 @@ func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterQuery.ProtoReflect.Descriptor instead.
 func (*DeadLetterQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *DeadLetterQuery) GetShard() *ShardID {
@@ -5514,7 +5566,7 @@ type BackupRead struct {
 
 func (x *BackupRead) Reset() {
 	*x = BackupRead{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5526,7 +5578,7 @@ func (x *BackupRead) String() string {
 func (*BackupRead) ProtoMessage() {}
 
 func (x *BackupRead) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5539,7 +5591,7 @@ func (x *BackupRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRead.ProtoReflect.Descriptor instead.
 func (*BackupRead) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *BackupRead) GetLog() *ShardID {
@@ -5573,7 +5625,7 @@ type BackupCut struct {
 
 func (x *BackupCut) Reset() {
 	*x = BackupCut{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5585,7 +5637,7 @@ func (x *BackupCut) String() string {
 func (*BackupCut) ProtoMessage() {}
 
 func (x *BackupCut) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5598,7 +5650,7 @@ func (x *BackupCut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupCut.ProtoReflect.Descriptor instead.
 func (*BackupCut) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *BackupCut) GetLog() *ShardID {
@@ -5627,7 +5679,7 @@ type LagRequest struct {
 
 func (x *LagRequest) Reset() {
 	*x = LagRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5639,7 +5691,7 @@ func (x *LagRequest) String() string {
 func (*LagRequest) ProtoMessage() {}
 
 func (x *LagRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5652,7 +5704,7 @@ func (x *LagRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagRequest.ProtoReflect.Descriptor instead.
 func (*LagRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *LagRequest) GetGroup() string {
@@ -5692,7 +5744,7 @@ type LagResponse struct {
 
 func (x *LagResponse) Reset() {
 	*x = LagResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5704,7 +5756,7 @@ func (x *LagResponse) String() string {
 func (*LagResponse) ProtoMessage() {}
 
 func (x *LagResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5717,7 +5769,7 @@ func (x *LagResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagResponse.ProtoReflect.Descriptor instead.
 func (*LagResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *LagResponse) GetSeries() []*LagResponse_Series {
@@ -5741,7 +5793,7 @@ type NodeActivity struct {
 
 func (x *NodeActivity) Reset() {
 	*x = NodeActivity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5753,7 +5805,7 @@ func (x *NodeActivity) String() string {
 func (*NodeActivity) ProtoMessage() {}
 
 func (x *NodeActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5766,7 +5818,7 @@ func (x *NodeActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity.ProtoReflect.Descriptor instead.
 func (*NodeActivity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *NodeActivity) GetRecordsIn() float64 {
@@ -5822,7 +5874,7 @@ type FeedRequest struct {
 
 func (x *FeedRequest) Reset() {
 	*x = FeedRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5834,7 +5886,7 @@ func (x *FeedRequest) String() string {
 func (*FeedRequest) ProtoMessage() {}
 
 func (x *FeedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5847,7 +5899,7 @@ func (x *FeedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedRequest.ProtoReflect.Descriptor instead.
 func (*FeedRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *FeedRequest) GetVersion() uint64 {
@@ -5883,7 +5935,7 @@ type FeedResponse struct {
 
 func (x *FeedResponse) Reset() {
 	*x = FeedResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5895,7 +5947,7 @@ func (x *FeedResponse) String() string {
 func (*FeedResponse) ProtoMessage() {}
 
 func (x *FeedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5908,7 +5960,7 @@ func (x *FeedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedResponse.ProtoReflect.Descriptor instead.
 func (*FeedResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *FeedResponse) GetMembers() []*Member {
@@ -5948,7 +6000,7 @@ type MemberList struct {
 
 func (x *MemberList) Reset() {
 	*x = MemberList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5960,7 +6012,7 @@ func (x *MemberList) String() string {
 func (*MemberList) ProtoMessage() {}
 
 func (x *MemberList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5973,7 +6025,7 @@ func (x *MemberList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberList.ProtoReflect.Descriptor instead.
 func (*MemberList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *MemberList) GetMembers() []*Member {
@@ -5994,7 +6046,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6006,7 +6058,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6019,7 +6071,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Member) GetId() string {
@@ -6055,7 +6107,7 @@ type Leadership struct {
 
 func (x *Leadership) Reset() {
 	*x = Leadership{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6067,7 +6119,7 @@ func (x *Leadership) String() string {
 func (*Leadership) ProtoMessage() {}
 
 func (x *Leadership) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6080,7 +6132,7 @@ func (x *Leadership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leadership.ProtoReflect.Descriptor instead.
 func (*Leadership) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Leadership) GetLeader() string {
@@ -6124,7 +6176,7 @@ type Proposal struct {
 
 func (x *Proposal) Reset() {
 	*x = Proposal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6136,7 +6188,7 @@ func (x *Proposal) String() string {
 func (*Proposal) ProtoMessage() {}
 
 func (x *Proposal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6149,7 +6201,7 @@ func (x *Proposal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal.ProtoReflect.Descriptor instead.
 func (*Proposal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Proposal) GetRequestId() string {
@@ -6201,7 +6253,7 @@ type ClientCredential struct {
 
 func (x *ClientCredential) Reset() {
 	*x = ClientCredential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6213,7 +6265,7 @@ func (x *ClientCredential) String() string {
 func (*ClientCredential) ProtoMessage() {}
 
 func (x *ClientCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6226,7 +6278,7 @@ func (x *ClientCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientCredential.ProtoReflect.Descriptor instead.
 func (*ClientCredential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ClientCredential) GetAddress() string {
@@ -6351,7 +6403,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6363,7 +6415,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6376,7 +6428,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Command) GetCommand() isCommand_Command {
@@ -7435,7 +7487,7 @@ type AbandonShard struct {
 
 func (x *AbandonShard) Reset() {
 	*x = AbandonShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7447,7 +7499,7 @@ func (x *AbandonShard) String() string {
 func (*AbandonShard) ProtoMessage() {}
 
 func (x *AbandonShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7460,7 +7512,7 @@ func (x *AbandonShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonShard.ProtoReflect.Descriptor instead.
 func (*AbandonShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *AbandonShard) GetTopic() []byte {
@@ -7487,7 +7539,7 @@ type ActivateSigningKey struct {
 
 func (x *ActivateSigningKey) Reset() {
 	*x = ActivateSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7499,7 +7551,7 @@ func (x *ActivateSigningKey) String() string {
 func (*ActivateSigningKey) ProtoMessage() {}
 
 func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7512,7 +7564,7 @@ func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateSigningKey.ProtoReflect.Descriptor instead.
 func (*ActivateSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ActivateSigningKey) GetTenant() string {
@@ -7538,7 +7590,7 @@ type AllocateProducerIDs struct {
 
 func (x *AllocateProducerIDs) Reset() {
 	*x = AllocateProducerIDs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7550,7 +7602,7 @@ func (x *AllocateProducerIDs) String() string {
 func (*AllocateProducerIDs) ProtoMessage() {}
 
 func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7563,7 +7615,7 @@ func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocateProducerIDs.ProtoReflect.Descriptor instead.
 func (*AllocateProducerIDs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *AllocateProducerIDs) GetCount() int32 {
@@ -7589,7 +7641,7 @@ type AlterCredentials struct {
 
 func (x *AlterCredentials) Reset() {
 	*x = AlterCredentials{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7601,7 +7653,7 @@ func (x *AlterCredentials) String() string {
 func (*AlterCredentials) ProtoMessage() {}
 
 func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7614,7 +7666,7 @@ func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterCredentials.ProtoReflect.Descriptor instead.
 func (*AlterCredentials) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *AlterCredentials) GetTenant() string {
@@ -7683,7 +7735,7 @@ type AlterPartitions struct {
 
 func (x *AlterPartitions) Reset() {
 	*x = AlterPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7695,7 +7747,7 @@ func (x *AlterPartitions) String() string {
 func (*AlterPartitions) ProtoMessage() {}
 
 func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7708,7 +7760,7 @@ func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterPartitions.ProtoReflect.Descriptor instead.
 func (*AlterPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *AlterPartitions) GetBroker() int32 {
@@ -7735,7 +7787,7 @@ type ChangeACLs struct {
 
 func (x *ChangeACLs) Reset() {
 	*x = ChangeACLs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7747,7 +7799,7 @@ func (x *ChangeACLs) String() string {
 func (*ChangeACLs) ProtoMessage() {}
 
 func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7760,7 +7812,7 @@ func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeACLs.ProtoReflect.Descriptor instead.
 func (*ChangeACLs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ChangeACLs) GetRemove() []*Policy {
@@ -7789,7 +7841,7 @@ type CreateLogin struct {
 
 func (x *CreateLogin) Reset() {
 	*x = CreateLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7801,7 +7853,7 @@ func (x *CreateLogin) String() string {
 func (*CreateLogin) ProtoMessage() {}
 
 func (x *CreateLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7814,7 +7866,7 @@ func (x *CreateLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLogin.ProtoReflect.Descriptor instead.
 func (*CreateLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *CreateLogin) GetLogin() *Login {
@@ -7856,7 +7908,7 @@ type CreateNamespace struct {
 
 func (x *CreateNamespace) Reset() {
 	*x = CreateNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7868,7 +7920,7 @@ func (x *CreateNamespace) String() string {
 func (*CreateNamespace) ProtoMessage() {}
 
 func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7881,7 +7933,7 @@ func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNamespace.ProtoReflect.Descriptor instead.
 func (*CreateNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *CreateNamespace) GetTenant() string {
@@ -7915,7 +7967,7 @@ type CreatePartitions struct {
 
 func (x *CreatePartitions) Reset() {
 	*x = CreatePartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7927,7 +7979,7 @@ func (x *CreatePartitions) String() string {
 func (*CreatePartitions) ProtoMessage() {}
 
 func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7940,7 +7992,7 @@ func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePartitions.ProtoReflect.Descriptor instead.
 func (*CreatePartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *CreatePartitions) GetTopics() []*NewPartitions {
@@ -7967,7 +8019,7 @@ type CreateResources struct {
 
 func (x *CreateResources) Reset() {
 	*x = CreateResources{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7979,7 +8031,7 @@ func (x *CreateResources) String() string {
 func (*CreateResources) ProtoMessage() {}
 
 func (x *CreateResources) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7992,7 +8044,7 @@ func (x *CreateResources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResources.ProtoReflect.Descriptor instead.
 func (*CreateResources) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *CreateResources) GetStreams() []*NewStream {
@@ -8018,7 +8070,7 @@ type CreateStreams struct {
 
 func (x *CreateStreams) Reset() {
 	*x = CreateStreams{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8030,7 +8082,7 @@ func (x *CreateStreams) String() string {
 func (*CreateStreams) ProtoMessage() {}
 
 func (x *CreateStreams) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8043,7 +8095,7 @@ func (x *CreateStreams) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreams.ProtoReflect.Descriptor instead.
 func (*CreateStreams) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *CreateStreams) GetStreams() []*NewStream {
@@ -8064,7 +8116,7 @@ type CreateTenant struct {
 
 func (x *CreateTenant) Reset() {
 	*x = CreateTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8076,7 +8128,7 @@ func (x *CreateTenant) String() string {
 func (*CreateTenant) ProtoMessage() {}
 
 func (x *CreateTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8089,7 +8141,7 @@ func (x *CreateTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenant.ProtoReflect.Descriptor instead.
 func (*CreateTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *CreateTenant) GetName() string {
@@ -8123,7 +8175,7 @@ type CreateTopics struct {
 
 func (x *CreateTopics) Reset() {
 	*x = CreateTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8135,7 +8187,7 @@ func (x *CreateTopics) String() string {
 func (*CreateTopics) ProtoMessage() {}
 
 func (x *CreateTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8148,7 +8200,7 @@ func (x *CreateTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTopics.ProtoReflect.Descriptor instead.
 func (*CreateTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *CreateTopics) GetTopics() []*NewTopic {
@@ -8178,7 +8230,7 @@ type CreateUser struct {
 
 func (x *CreateUser) Reset() {
 	*x = CreateUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8190,7 +8242,7 @@ func (x *CreateUser) String() string {
 func (*CreateUser) ProtoMessage() {}
 
 func (x *CreateUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8203,7 +8255,7 @@ func (x *CreateUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUser.ProtoReflect.Descriptor instead.
 func (*CreateUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *CreateUser) GetUser() *User {
@@ -8253,7 +8305,7 @@ type DeleteCache struct {
 
 func (x *DeleteCache) Reset() {
 	*x = DeleteCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8265,7 +8317,7 @@ func (x *DeleteCache) String() string {
 func (*DeleteCache) ProtoMessage() {}
 
 func (x *DeleteCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8278,7 +8330,7 @@ func (x *DeleteCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCache.ProtoReflect.Descriptor instead.
 func (*DeleteCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *DeleteCache) GetTenant() string {
@@ -8318,7 +8370,7 @@ type DeleteGrouping struct {
 
 func (x *DeleteGrouping) Reset() {
 	*x = DeleteGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8330,7 +8382,7 @@ func (x *DeleteGrouping) String() string {
 func (*DeleteGrouping) ProtoMessage() {}
 
 func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8343,7 +8395,7 @@ func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGrouping.ProtoReflect.Descriptor instead.
 func (*DeleteGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *DeleteGrouping) GetGrouping() *Grouping {
@@ -8363,7 +8415,7 @@ type DeleteIssuer struct {
 
 func (x *DeleteIssuer) Reset() {
 	*x = DeleteIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8375,7 +8427,7 @@ func (x *DeleteIssuer) String() string {
 func (*DeleteIssuer) ProtoMessage() {}
 
 func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8388,7 +8440,7 @@ func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteIssuer.ProtoReflect.Descriptor instead.
 func (*DeleteIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *DeleteIssuer) GetTenant() string {
@@ -8415,7 +8467,7 @@ type DeleteNamespace struct {
 
 func (x *DeleteNamespace) Reset() {
 	*x = DeleteNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8427,7 +8479,7 @@ func (x *DeleteNamespace) String() string {
 func (*DeleteNamespace) ProtoMessage() {}
 
 func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8440,7 +8492,7 @@ func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespace.ProtoReflect.Descriptor instead.
 func (*DeleteNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *DeleteNamespace) GetTenant() string {
@@ -8466,7 +8518,7 @@ type DeletePolicy struct {
 
 func (x *DeletePolicy) Reset() {
 	*x = DeletePolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8478,7 +8530,7 @@ func (x *DeletePolicy) String() string {
 func (*DeletePolicy) ProtoMessage() {}
 
 func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8491,7 +8543,7 @@ func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePolicy.ProtoReflect.Descriptor instead.
 func (*DeletePolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *DeletePolicy) GetPolicy() *Policy {
@@ -8510,7 +8562,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8522,7 +8574,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8535,7 +8587,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *DeleteTenant) GetName() string {
@@ -8554,7 +8606,7 @@ type DeleteTopics struct {
 
 func (x *DeleteTopics) Reset() {
 	*x = DeleteTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8566,7 +8618,7 @@ func (x *DeleteTopics) String() string {
 func (*DeleteTopics) ProtoMessage() {}
 
 func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8579,7 +8631,7 @@ func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTopics.ProtoReflect.Descriptor instead.
 func (*DeleteTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *DeleteTopics) GetTopics() []*TopicRef {
@@ -8599,7 +8651,7 @@ type DeleteUser struct {
 
 func (x *DeleteUser) Reset() {
 	*x = DeleteUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8611,7 +8663,7 @@ func (x *DeleteUser) String() string {
 func (*DeleteUser) ProtoMessage() {}
 
 func (x *DeleteUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8624,7 +8676,7 @@ func (x *DeleteUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUser.ProtoReflect.Descriptor instead.
 func (*DeleteUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *DeleteUser) GetTenant() string {
@@ -8651,7 +8703,7 @@ type DrainNode struct {
 
 func (x *DrainNode) Reset() {
 	*x = DrainNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8663,7 +8715,7 @@ func (x *DrainNode) String() string {
 func (*DrainNode) ProtoMessage() {}
 
 func (x *DrainNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8676,7 +8728,7 @@ func (x *DrainNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNode.ProtoReflect.Descriptor instead.
 func (*DrainNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *DrainNode) GetId() string {
@@ -8702,7 +8754,7 @@ type FinalizeFeature struct {
 
 func (x *FinalizeFeature) Reset() {
 	*x = FinalizeFeature{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8714,7 +8766,7 @@ func (x *FinalizeFeature) String() string {
 func (*FinalizeFeature) ProtoMessage() {}
 
 func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8727,7 +8779,7 @@ func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeFeature.ProtoReflect.Descriptor instead.
 func (*FinalizeFeature) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *FinalizeFeature) GetFeature() uint32 {
@@ -8746,7 +8798,7 @@ type FinalizeMetadataVersion struct {
 
 func (x *FinalizeMetadataVersion) Reset() {
 	*x = FinalizeMetadataVersion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8758,7 +8810,7 @@ func (x *FinalizeMetadataVersion) String() string {
 func (*FinalizeMetadataVersion) ProtoMessage() {}
 
 func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8771,7 +8823,7 @@ func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeMetadataVersion.ProtoReflect.Descriptor instead.
 func (*FinalizeMetadataVersion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *FinalizeMetadataVersion) GetVersion() uint32 {
@@ -8795,7 +8847,7 @@ type InitializeTenant struct {
 
 func (x *InitializeTenant) Reset() {
 	*x = InitializeTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8807,7 +8859,7 @@ func (x *InitializeTenant) String() string {
 func (*InitializeTenant) ProtoMessage() {}
 
 func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8820,7 +8872,7 @@ func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitializeTenant.ProtoReflect.Descriptor instead.
 func (*InitializeTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *InitializeTenant) GetName() string {
@@ -8875,7 +8927,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8887,7 +8939,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8900,7 +8952,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *MoveShards) GetMoves() []*ShardMove {
@@ -8926,7 +8978,7 @@ type PausePlacement struct {
 
 func (x *PausePlacement) Reset() {
 	*x = PausePlacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8938,7 +8990,7 @@ func (x *PausePlacement) String() string {
 func (*PausePlacement) ProtoMessage() {}
 
 func (x *PausePlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8951,7 +9003,7 @@ func (x *PausePlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausePlacement.ProtoReflect.Descriptor instead.
 func (*PausePlacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *PausePlacement) GetPaused() bool {
@@ -8972,7 +9024,7 @@ type PlaceCache struct {
 
 func (x *PlaceCache) Reset() {
 	*x = PlaceCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8984,7 +9036,7 @@ func (x *PlaceCache) String() string {
 func (*PlaceCache) ProtoMessage() {}
 
 func (x *PlaceCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8997,7 +9049,7 @@ func (x *PlaceCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceCache.ProtoReflect.Descriptor instead.
 func (*PlaceCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *PlaceCache) GetTenant() string {
@@ -9030,7 +9082,7 @@ type PutGrouping struct {
 
 func (x *PutGrouping) Reset() {
 	*x = PutGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9042,7 +9094,7 @@ func (x *PutGrouping) String() string {
 func (*PutGrouping) ProtoMessage() {}
 
 func (x *PutGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9055,7 +9107,7 @@ func (x *PutGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutGrouping.ProtoReflect.Descriptor instead.
 func (*PutGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *PutGrouping) GetGrouping() *Grouping {
@@ -9076,7 +9128,7 @@ type PutIssuer struct {
 
 func (x *PutIssuer) Reset() {
 	*x = PutIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9088,7 +9140,7 @@ func (x *PutIssuer) String() string {
 func (*PutIssuer) ProtoMessage() {}
 
 func (x *PutIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9101,7 +9153,7 @@ func (x *PutIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutIssuer.ProtoReflect.Descriptor instead.
 func (*PutIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *PutIssuer) GetTenant() string {
@@ -9134,7 +9186,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9146,7 +9198,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9159,7 +9211,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *PutPolicy) GetPolicy() *Policy {
@@ -9179,7 +9231,7 @@ type PutSigningKey struct {
 
 func (x *PutSigningKey) Reset() {
 	*x = PutSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9191,7 +9243,7 @@ func (x *PutSigningKey) String() string {
 func (*PutSigningKey) ProtoMessage() {}
 
 func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9204,7 +9256,7 @@ func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSigningKey.ProtoReflect.Descriptor instead.
 func (*PutSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *PutSigningKey) GetTenant() string {
@@ -9230,7 +9282,7 @@ type ReassignPartitions struct {
 
 func (x *ReassignPartitions) Reset() {
 	*x = ReassignPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9242,7 +9294,7 @@ func (x *ReassignPartitions) String() string {
 func (*ReassignPartitions) ProtoMessage() {}
 
 func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9255,7 +9307,7 @@ func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReassignPartitions.ProtoReflect.Descriptor instead.
 func (*ReassignPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *ReassignPartitions) GetChanges() []*Reassignment {
@@ -9279,7 +9331,7 @@ type RefreshLogin struct {
 
 func (x *RefreshLogin) Reset() {
 	*x = RefreshLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9291,7 +9343,7 @@ func (x *RefreshLogin) String() string {
 func (*RefreshLogin) ProtoMessage() {}
 
 func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9304,7 +9356,7 @@ func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshLogin.ProtoReflect.Descriptor instead.
 func (*RefreshLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *RefreshLogin) GetTenant() string {
@@ -9374,7 +9426,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9386,7 +9438,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9399,7 +9451,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *RegisterNode) GetId() string {
@@ -9532,7 +9584,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9544,7 +9596,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9557,7 +9609,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *RemoveNode) GetId() string {
@@ -9591,7 +9643,7 @@ type RevokeNode struct {
 
 func (x *RevokeNode) Reset() {
 	*x = RevokeNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9603,7 +9655,7 @@ func (x *RevokeNode) String() string {
 func (*RevokeNode) ProtoMessage() {}
 
 func (x *RevokeNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9616,7 +9668,7 @@ func (x *RevokeNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeNode.ProtoReflect.Descriptor instead.
 func (*RevokeNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *RevokeNode) GetId() string {
@@ -9643,7 +9695,7 @@ type ReportLostReplicas struct {
 
 func (x *ReportLostReplicas) Reset() {
 	*x = ReportLostReplicas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9655,7 +9707,7 @@ func (x *ReportLostReplicas) String() string {
 func (*ReportLostReplicas) ProtoMessage() {}
 
 func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9668,7 +9720,7 @@ func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLostReplicas.ProtoReflect.Descriptor instead.
 func (*ReportLostReplicas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *ReportLostReplicas) GetBroker() int32 {
@@ -9695,7 +9747,7 @@ type ReportMissingLogs struct {
 
 func (x *ReportMissingLogs) Reset() {
 	*x = ReportMissingLogs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9707,7 +9759,7 @@ func (x *ReportMissingLogs) String() string {
 func (*ReportMissingLogs) ProtoMessage() {}
 
 func (x *ReportMissingLogs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9720,7 +9772,7 @@ func (x *ReportMissingLogs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMissingLogs.ProtoReflect.Descriptor instead.
 func (*ReportMissingLogs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *ReportMissingLogs) GetBroker() int32 {
@@ -9747,7 +9799,7 @@ type MissingLog struct {
 
 func (x *MissingLog) Reset() {
 	*x = MissingLog{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9759,7 +9811,7 @@ func (x *MissingLog) String() string {
 func (*MissingLog) ProtoMessage() {}
 
 func (x *MissingLog) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9772,7 +9824,7 @@ func (x *MissingLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingLog.ProtoReflect.Descriptor instead.
 func (*MissingLog) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *MissingLog) GetShard() *ShardID {
@@ -9799,7 +9851,7 @@ type ReportLaterEpochs struct {
 
 func (x *ReportLaterEpochs) Reset() {
 	*x = ReportLaterEpochs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9811,7 +9863,7 @@ func (x *ReportLaterEpochs) String() string {
 func (*ReportLaterEpochs) ProtoMessage() {}
 
 func (x *ReportLaterEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9824,7 +9876,7 @@ func (x *ReportLaterEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLaterEpochs.ProtoReflect.Descriptor instead.
 func (*ReportLaterEpochs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *ReportLaterEpochs) GetBroker() int32 {
@@ -9851,7 +9903,7 @@ type LaterEpoch struct {
 
 func (x *LaterEpoch) Reset() {
 	*x = LaterEpoch{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9863,7 +9915,7 @@ func (x *LaterEpoch) String() string {
 func (*LaterEpoch) ProtoMessage() {}
 
 func (x *LaterEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9876,7 +9928,7 @@ func (x *LaterEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaterEpoch.ProtoReflect.Descriptor instead.
 func (*LaterEpoch) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *LaterEpoch) GetShard() *ShardID {
@@ -9903,7 +9955,7 @@ type RetireSigningKey struct {
 
 func (x *RetireSigningKey) Reset() {
 	*x = RetireSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9915,7 +9967,7 @@ func (x *RetireSigningKey) String() string {
 func (*RetireSigningKey) ProtoMessage() {}
 
 func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9928,7 +9980,7 @@ func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireSigningKey.ProtoReflect.Descriptor instead.
 func (*RetireSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *RetireSigningKey) GetTenant() string {
@@ -9954,7 +10006,7 @@ type RevokePrincipal struct {
 
 func (x *RevokePrincipal) Reset() {
 	*x = RevokePrincipal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9966,7 +10018,7 @@ func (x *RevokePrincipal) String() string {
 func (*RevokePrincipal) ProtoMessage() {}
 
 func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9979,7 +10031,7 @@ func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokePrincipal.ProtoReflect.Descriptor instead.
 func (*RevokePrincipal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *RevokePrincipal) GetRevocation() *Revocation {
@@ -9999,7 +10051,7 @@ type SetClientQuotas struct {
 
 func (x *SetClientQuotas) Reset() {
 	*x = SetClientQuotas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10011,7 +10063,7 @@ func (x *SetClientQuotas) String() string {
 func (*SetClientQuotas) ProtoMessage() {}
 
 func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10024,7 +10076,7 @@ func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClientQuotas.ProtoReflect.Descriptor instead.
 func (*SetClientQuotas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *SetClientQuotas) GetChanges() []*QuotaChange {
@@ -10055,7 +10107,7 @@ type SetGroupConfig struct {
 
 func (x *SetGroupConfig) Reset() {
 	*x = SetGroupConfig{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10067,7 +10119,7 @@ func (x *SetGroupConfig) String() string {
 func (*SetGroupConfig) ProtoMessage() {}
 
 func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10080,7 +10132,7 @@ func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGroupConfig.ProtoReflect.Descriptor instead.
 func (*SetGroupConfig) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *SetGroupConfig) GetTenant() string {
@@ -10136,7 +10188,7 @@ type DeadLetterGrant struct {
 
 func (x *DeadLetterGrant) Reset() {
 	*x = DeadLetterGrant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10148,7 +10200,7 @@ func (x *DeadLetterGrant) String() string {
 func (*DeadLetterGrant) ProtoMessage() {}
 
 func (x *DeadLetterGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10161,7 +10213,7 @@ func (x *DeadLetterGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterGrant.ProtoReflect.Descriptor instead.
 func (*DeadLetterGrant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *DeadLetterGrant) GetTopic() string {
@@ -10195,7 +10247,7 @@ type SetNodeSettings struct {
 
 func (x *SetNodeSettings) Reset() {
 	*x = SetNodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10207,7 +10259,7 @@ func (x *SetNodeSettings) String() string {
 func (*SetNodeSettings) ProtoMessage() {}
 
 func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10220,7 +10272,7 @@ func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeSettings.ProtoReflect.Descriptor instead.
 func (*SetNodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *SetNodeSettings) GetId() string {
@@ -10252,7 +10304,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10264,7 +10316,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10277,7 +10329,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *SetQuota) GetScope() *Scope {
@@ -10339,7 +10391,7 @@ type SetTopicConfigs struct {
 
 func (x *SetTopicConfigs) Reset() {
 	*x = SetTopicConfigs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10351,7 +10403,7 @@ func (x *SetTopicConfigs) String() string {
 func (*SetTopicConfigs) ProtoMessage() {}
 
 func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10364,7 +10416,7 @@ func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicConfigs.ProtoReflect.Descriptor instead.
 func (*SetTopicConfigs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *SetTopicConfigs) GetTopics() []*TopicConfigChange {
@@ -10392,7 +10444,7 @@ type SetTopicDefaults struct {
 
 func (x *SetTopicDefaults) Reset() {
 	*x = SetTopicDefaults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10404,7 +10456,7 @@ func (x *SetTopicDefaults) String() string {
 func (*SetTopicDefaults) ProtoMessage() {}
 
 func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10417,7 +10469,7 @@ func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicDefaults.ProtoReflect.Descriptor instead.
 func (*SetTopicDefaults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *SetTopicDefaults) GetChanges() []*ConfigChange {
@@ -10450,7 +10502,7 @@ type StartRebalance struct {
 
 func (x *StartRebalance) Reset() {
 	*x = StartRebalance{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10462,7 +10514,7 @@ func (x *StartRebalance) String() string {
 func (*StartRebalance) ProtoMessage() {}
 
 func (x *StartRebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10475,7 +10527,7 @@ func (x *StartRebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRebalance.ProtoReflect.Descriptor instead.
 func (*StartRebalance) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *StartRebalance) GetUnpin() bool {
@@ -10496,7 +10548,7 @@ type StopNode struct {
 
 func (x *StopNode) Reset() {
 	*x = StopNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10508,7 +10560,7 @@ func (x *StopNode) String() string {
 func (*StopNode) ProtoMessage() {}
 
 func (x *StopNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10521,7 +10573,7 @@ func (x *StopNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopNode.ProtoReflect.Descriptor instead.
 func (*StopNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{152}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *StopNode) GetBroker() int32 {
@@ -10555,7 +10607,7 @@ type ThrottleMoves struct {
 
 func (x *ThrottleMoves) Reset() {
 	*x = ThrottleMoves{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10567,7 +10619,7 @@ func (x *ThrottleMoves) String() string {
 func (*ThrottleMoves) ProtoMessage() {}
 
 func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10580,7 +10632,7 @@ func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleMoves.ProtoReflect.Descriptor instead.
 func (*ThrottleMoves) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{153}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *ThrottleMoves) GetBytesPerSecond() int64 {
@@ -10608,7 +10660,7 @@ type ThrottleNode struct {
 
 func (x *ThrottleNode) Reset() {
 	*x = ThrottleNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10620,7 +10672,7 @@ func (x *ThrottleNode) String() string {
 func (*ThrottleNode) ProtoMessage() {}
 
 func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10633,7 +10685,7 @@ func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleNode.ProtoReflect.Descriptor instead.
 func (*ThrottleNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{154}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *ThrottleNode) GetBroker() int32 {
@@ -10671,7 +10723,7 @@ type UpdateCache struct {
 
 func (x *UpdateCache) Reset() {
 	*x = UpdateCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10683,7 +10735,7 @@ func (x *UpdateCache) String() string {
 func (*UpdateCache) ProtoMessage() {}
 
 func (x *UpdateCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10696,7 +10748,7 @@ func (x *UpdateCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateCache.ProtoReflect.Descriptor instead.
 func (*UpdateCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{155}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *UpdateCache) GetTenant() string {
@@ -10756,7 +10808,7 @@ type UpdateStream struct {
 
 func (x *UpdateStream) Reset() {
 	*x = UpdateStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10768,7 +10820,7 @@ func (x *UpdateStream) String() string {
 func (*UpdateStream) ProtoMessage() {}
 
 func (x *UpdateStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10781,7 +10833,7 @@ func (x *UpdateStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStream.ProtoReflect.Descriptor instead.
 func (*UpdateStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{156}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *UpdateStream) GetStream() *TopicRef {
@@ -10848,7 +10900,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10860,7 +10912,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10873,7 +10925,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{157}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *Credential) GetId() string {
@@ -10944,7 +10996,7 @@ type PartitionChange struct {
 
 func (x *PartitionChange) Reset() {
 	*x = PartitionChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10956,7 +11008,7 @@ func (x *PartitionChange) String() string {
 func (*PartitionChange) ProtoMessage() {}
 
 func (x *PartitionChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10969,7 +11021,7 @@ func (x *PartitionChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionChange.ProtoReflect.Descriptor instead.
 func (*PartitionChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{158}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *PartitionChange) GetTopic() []byte {
@@ -11066,7 +11118,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11078,7 +11130,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11091,7 +11143,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{159}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *Login) GetTenant() string {
@@ -11168,7 +11220,7 @@ type NewPartitions struct {
 
 func (x *NewPartitions) Reset() {
 	*x = NewPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11180,7 +11232,7 @@ func (x *NewPartitions) String() string {
 func (*NewPartitions) ProtoMessage() {}
 
 func (x *NewPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11193,7 +11245,7 @@ func (x *NewPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewPartitions.ProtoReflect.Descriptor instead.
 func (*NewPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{160}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *NewPartitions) GetTopic() *TopicRef {
@@ -11235,7 +11287,7 @@ type NewStream struct {
 
 func (x *NewStream) Reset() {
 	*x = NewStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11247,7 +11299,7 @@ func (x *NewStream) String() string {
 func (*NewStream) ProtoMessage() {}
 
 func (x *NewStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11260,7 +11312,7 @@ func (x *NewStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewStream.ProtoReflect.Descriptor instead.
 func (*NewStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{161}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *NewStream) GetTopicRef() *TopicRef {
@@ -11349,7 +11401,7 @@ type NewCache struct {
 
 func (x *NewCache) Reset() {
 	*x = NewCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11361,7 +11413,7 @@ func (x *NewCache) String() string {
 func (*NewCache) ProtoMessage() {}
 
 func (x *NewCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11374,7 +11426,7 @@ func (x *NewCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCache.ProtoReflect.Descriptor instead.
 func (*NewCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{162}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *NewCache) GetTopicRef() *TopicRef {
@@ -11443,7 +11495,7 @@ type NewSigningKey struct {
 
 func (x *NewSigningKey) Reset() {
 	*x = NewSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11455,7 +11507,7 @@ func (x *NewSigningKey) String() string {
 func (*NewSigningKey) ProtoMessage() {}
 
 func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11468,7 +11520,7 @@ func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSigningKey.ProtoReflect.Descriptor instead.
 func (*NewSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{163}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *NewSigningKey) GetId() string {
@@ -11506,7 +11558,7 @@ type NewTopic struct {
 
 func (x *NewTopic) Reset() {
 	*x = NewTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11518,7 +11570,7 @@ func (x *NewTopic) String() string {
 func (*NewTopic) ProtoMessage() {}
 
 func (x *NewTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11531,7 +11583,7 @@ func (x *NewTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewTopic.ProtoReflect.Descriptor instead.
 func (*NewTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{164}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *NewTopic) GetId() []byte {
@@ -11636,7 +11688,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11648,7 +11700,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11661,7 +11713,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *User) GetTenant() string {
@@ -11697,7 +11749,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11709,7 +11761,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11722,7 +11774,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{166}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *Policy) GetTenant() string {
@@ -11764,7 +11816,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11776,7 +11828,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11789,7 +11841,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -11825,7 +11877,7 @@ type TopicRef struct {
 
 func (x *TopicRef) Reset() {
 	*x = TopicRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11837,7 +11889,7 @@ func (x *TopicRef) String() string {
 func (*TopicRef) ProtoMessage() {}
 
 func (x *TopicRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11850,7 +11902,7 @@ func (x *TopicRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRef.ProtoReflect.Descriptor instead.
 func (*TopicRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *TopicRef) GetId() []byte {
@@ -11898,7 +11950,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11910,7 +11962,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11923,7 +11975,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *Issuer) GetUrl() string {
@@ -12003,7 +12055,7 @@ type ShardMove struct {
 
 func (x *ShardMove) Reset() {
 	*x = ShardMove{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12015,7 +12067,7 @@ func (x *ShardMove) String() string {
 func (*ShardMove) ProtoMessage() {}
 
 func (x *ShardMove) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12028,7 +12080,7 @@ func (x *ShardMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMove.ProtoReflect.Descriptor instead.
 func (*ShardMove) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{170}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *ShardMove) GetTopic() []byte {
@@ -12083,7 +12135,7 @@ type MoveLimits struct {
 
 func (x *MoveLimits) Reset() {
 	*x = MoveLimits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12095,7 +12147,7 @@ func (x *MoveLimits) String() string {
 func (*MoveLimits) ProtoMessage() {}
 
 func (x *MoveLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12108,7 +12160,7 @@ func (x *MoveLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLimits.ProtoReflect.Descriptor instead.
 func (*MoveLimits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{171}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *MoveLimits) GetCluster() int64 {
@@ -12136,7 +12188,7 @@ type Reassignment struct {
 
 func (x *Reassignment) Reset() {
 	*x = Reassignment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12148,7 +12200,7 @@ func (x *Reassignment) String() string {
 func (*Reassignment) ProtoMessage() {}
 
 func (x *Reassignment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12161,7 +12213,7 @@ func (x *Reassignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reassignment.ProtoReflect.Descriptor instead.
 func (*Reassignment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{172}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *Reassignment) GetTopic() []byte {
@@ -12197,7 +12249,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12209,7 +12261,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12222,7 +12274,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{173}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *Revocation) GetTenant() string {
@@ -12263,7 +12315,7 @@ type QuotaChange struct {
 
 func (x *QuotaChange) Reset() {
 	*x = QuotaChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12275,7 +12327,7 @@ func (x *QuotaChange) String() string {
 func (*QuotaChange) ProtoMessage() {}
 
 func (x *QuotaChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12288,7 +12340,7 @@ func (x *QuotaChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaChange.ProtoReflect.Descriptor instead.
 func (*QuotaChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{174}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *QuotaChange) GetEntity() *QuotaEntity {
@@ -12316,7 +12368,7 @@ type ConfigChange struct {
 
 func (x *ConfigChange) Reset() {
 	*x = ConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12328,7 +12380,7 @@ func (x *ConfigChange) String() string {
 func (*ConfigChange) ProtoMessage() {}
 
 func (x *ConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12341,7 +12393,7 @@ func (x *ConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigChange.ProtoReflect.Descriptor instead.
 func (*ConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{175}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *ConfigChange) GetName() string {
@@ -12376,7 +12428,7 @@ type NodeSettings struct {
 
 func (x *NodeSettings) Reset() {
 	*x = NodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12388,7 +12440,7 @@ func (x *NodeSettings) String() string {
 func (*NodeSettings) ProtoMessage() {}
 
 func (x *NodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12401,7 +12453,7 @@ func (x *NodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSettings.ProtoReflect.Descriptor instead.
 func (*NodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{176}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *NodeSettings) GetRetentionMs() int64 {
@@ -12435,7 +12487,7 @@ type Scope struct {
 
 func (x *Scope) Reset() {
 	*x = Scope{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12447,7 +12499,7 @@ func (x *Scope) String() string {
 func (*Scope) ProtoMessage() {}
 
 func (x *Scope) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12460,7 +12512,7 @@ func (x *Scope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scope.ProtoReflect.Descriptor instead.
 func (*Scope) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{177}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *Scope) GetTenant() string {
@@ -12488,7 +12540,7 @@ type TopicConfigChange struct {
 
 func (x *TopicConfigChange) Reset() {
 	*x = TopicConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12500,7 +12552,7 @@ func (x *TopicConfigChange) String() string {
 func (*TopicConfigChange) ProtoMessage() {}
 
 func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12513,7 +12565,7 @@ func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicConfigChange.ProtoReflect.Descriptor instead.
 func (*TopicConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{178}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *TopicConfigChange) GetTopic() *TopicRef {
@@ -12547,7 +12599,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12559,7 +12611,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12572,7 +12624,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *Retention) GetMs() int64 {
@@ -12603,7 +12655,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12615,7 +12667,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12628,7 +12680,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{180}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *Result) GetVersion() uint64 {
@@ -12684,7 +12736,7 @@ type QuotaEntity struct {
 
 func (x *QuotaEntity) Reset() {
 	*x = QuotaEntity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12696,7 +12748,7 @@ func (x *QuotaEntity) String() string {
 func (*QuotaEntity) ProtoMessage() {}
 
 func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12709,7 +12761,7 @@ func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaEntity.ProtoReflect.Descriptor instead.
 func (*QuotaEntity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{181}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *QuotaEntity) GetTenant() string {
@@ -12743,7 +12795,7 @@ type RateChange struct {
 
 func (x *RateChange) Reset() {
 	*x = RateChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12755,7 +12807,7 @@ func (x *RateChange) String() string {
 func (*RateChange) ProtoMessage() {}
 
 func (x *RateChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12768,7 +12820,7 @@ func (x *RateChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateChange.ProtoReflect.Descriptor instead.
 func (*RateChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{182}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *RateChange) GetRate() uint32 {
@@ -12797,7 +12849,7 @@ type ItemResult struct {
 
 func (x *ItemResult) Reset() {
 	*x = ItemResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12809,7 +12861,7 @@ func (x *ItemResult) String() string {
 func (*ItemResult) ProtoMessage() {}
 
 func (x *ItemResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12822,7 +12874,7 @@ func (x *ItemResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemResult.ProtoReflect.Descriptor instead.
 func (*ItemResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{183}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *ItemResult) GetErr() *Error {
@@ -12885,7 +12937,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12897,7 +12949,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12910,7 +12962,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{184}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *Node) GetId() string {
@@ -13091,7 +13143,7 @@ type QuotaName struct {
 
 func (x *QuotaName) Reset() {
 	*x = QuotaName{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13103,7 +13155,7 @@ func (x *QuotaName) String() string {
 func (*QuotaName) ProtoMessage() {}
 
 func (x *QuotaName) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13116,7 +13168,7 @@ func (x *QuotaName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaName.ProtoReflect.Descriptor instead.
 func (*QuotaName) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{185}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *QuotaName) GetKind() uint32 {
@@ -13156,7 +13208,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13168,7 +13220,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13181,7 +13233,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{186}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *Topic) GetId() []byte {
@@ -13307,7 +13359,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13319,7 +13371,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13332,7 +13384,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{187}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *Cache) GetId() []byte {
@@ -13419,7 +13471,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13431,7 +13483,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13444,7 +13496,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{188}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *Partition) GetLeader() int32 {
@@ -13508,7 +13560,7 @@ type Transient struct {
 
 func (x *Transient) Reset() {
 	*x = Transient{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13520,7 +13572,7 @@ func (x *Transient) String() string {
 func (*Transient) ProtoMessage() {}
 
 func (x *Transient) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13533,7 +13585,7 @@ func (x *Transient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transient.ProtoReflect.Descriptor instead.
 func (*Transient) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{189}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *Transient) GetTarget() []int32 {
@@ -13624,7 +13676,7 @@ type Replacement struct {
 
 func (x *Replacement) Reset() {
 	*x = Replacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13636,7 +13688,7 @@ func (x *Replacement) String() string {
 func (*Replacement) ProtoMessage() {}
 
 func (x *Replacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13649,7 +13701,7 @@ func (x *Replacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replacement.ProtoReflect.Descriptor instead.
 func (*Replacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{190}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *Replacement) GetBroker() int32 {
@@ -13684,7 +13736,7 @@ type MirrorReport struct {
 
 func (x *MirrorReport) Reset() {
 	*x = MirrorReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13696,7 +13748,7 @@ func (x *MirrorReport) String() string {
 func (*MirrorReport) ProtoMessage() {}
 
 func (x *MirrorReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13709,7 +13761,7 @@ func (x *MirrorReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorReport.ProtoReflect.Descriptor instead.
 func (*MirrorReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{191}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *MirrorReport) GetShards() []*MirrorShardStatus {
@@ -13747,7 +13799,7 @@ type WaitingGroup struct {
 
 func (x *WaitingGroup) Reset() {
 	*x = WaitingGroup{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13759,7 +13811,7 @@ func (x *WaitingGroup) String() string {
 func (*WaitingGroup) ProtoMessage() {}
 
 func (x *WaitingGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13772,7 +13824,7 @@ func (x *WaitingGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitingGroup.ProtoReflect.Descriptor instead.
 func (*WaitingGroup) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{192}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *WaitingGroup) GetMirror() string {
@@ -13833,7 +13885,7 @@ type CopiedGroup struct {
 
 func (x *CopiedGroup) Reset() {
 	*x = CopiedGroup{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13845,7 +13897,7 @@ func (x *CopiedGroup) String() string {
 func (*CopiedGroup) ProtoMessage() {}
 
 func (x *CopiedGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13858,7 +13910,7 @@ func (x *CopiedGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroup.ProtoReflect.Descriptor instead.
 func (*CopiedGroup) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{193}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *CopiedGroup) GetTenant() string {
@@ -13928,7 +13980,7 @@ type CopyResult struct {
 
 func (x *CopyResult) Reset() {
 	*x = CopyResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13940,7 +13992,7 @@ func (x *CopyResult) String() string {
 func (*CopyResult) ProtoMessage() {}
 
 func (x *CopyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13953,7 +14005,7 @@ func (x *CopyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyResult.ProtoReflect.Descriptor instead.
 func (*CopyResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{194}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *CopyResult) GetFollowed() int64 {
@@ -13987,7 +14039,7 @@ type CopiedGroupsQuery struct {
 
 func (x *CopiedGroupsQuery) Reset() {
 	*x = CopiedGroupsQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13999,7 +14051,7 @@ func (x *CopiedGroupsQuery) String() string {
 func (*CopiedGroupsQuery) ProtoMessage() {}
 
 func (x *CopiedGroupsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14012,7 +14064,7 @@ func (x *CopiedGroupsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroupsQuery.ProtoReflect.Descriptor instead.
 func (*CopiedGroupsQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{195}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *CopiedGroupsQuery) GetTenant() string {
@@ -14038,7 +14090,7 @@ type CopiedGroupList struct {
 
 func (x *CopiedGroupList) Reset() {
 	*x = CopiedGroupList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14050,7 +14102,7 @@ func (x *CopiedGroupList) String() string {
 func (*CopiedGroupList) ProtoMessage() {}
 
 func (x *CopiedGroupList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14063,7 +14115,7 @@ func (x *CopiedGroupList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroupList.ProtoReflect.Descriptor instead.
 func (*CopiedGroupList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{196}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *CopiedGroupList) GetGroups() []*CopiedGroupTopics {
@@ -14085,7 +14137,7 @@ type CopiedGroupTopics struct {
 
 func (x *CopiedGroupTopics) Reset() {
 	*x = CopiedGroupTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14097,7 +14149,7 @@ func (x *CopiedGroupTopics) String() string {
 func (*CopiedGroupTopics) ProtoMessage() {}
 
 func (x *CopiedGroupTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14110,7 +14162,7 @@ func (x *CopiedGroupTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroupTopics.ProtoReflect.Descriptor instead.
 func (*CopiedGroupTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{197}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *CopiedGroupTopics) GetName() string {
@@ -14150,7 +14202,7 @@ type QueueFollowResult struct {
 
 func (x *QueueFollowResult) Reset() {
 	*x = QueueFollowResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14162,7 +14214,7 @@ func (x *QueueFollowResult) String() string {
 func (*QueueFollowResult) ProtoMessage() {}
 
 func (x *QueueFollowResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14175,7 +14227,7 @@ func (x *QueueFollowResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueFollowResult.ProtoReflect.Descriptor instead.
 func (*QueueFollowResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{198}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *QueueFollowResult) GetIsLocal() bool {
@@ -14195,7 +14247,7 @@ type WrittenTopic struct {
 
 func (x *WrittenTopic) Reset() {
 	*x = WrittenTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14207,7 +14259,7 @@ func (x *WrittenTopic) String() string {
 func (*WrittenTopic) ProtoMessage() {}
 
 func (x *WrittenTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14220,7 +14272,7 @@ func (x *WrittenTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WrittenTopic.ProtoReflect.Descriptor instead.
 func (*WrittenTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{199}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *WrittenTopic) GetTopic() string {
@@ -14248,7 +14300,7 @@ type CopiedOffset struct {
 
 func (x *CopiedOffset) Reset() {
 	*x = CopiedOffset{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14260,7 +14312,7 @@ func (x *CopiedOffset) String() string {
 func (*CopiedOffset) ProtoMessage() {}
 
 func (x *CopiedOffset) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14273,7 +14325,7 @@ func (x *CopiedOffset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedOffset.ProtoReflect.Descriptor instead.
 func (*CopiedOffset) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{200}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *CopiedOffset) GetShard() *ShardID {
@@ -14308,7 +14360,7 @@ type AppliedSnapshot struct {
 
 func (x *AppliedSnapshot) Reset() {
 	*x = AppliedSnapshot{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14320,7 +14372,7 @@ func (x *AppliedSnapshot) String() string {
 func (*AppliedSnapshot) ProtoMessage() {}
 
 func (x *AppliedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14333,7 +14385,7 @@ func (x *AppliedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedSnapshot.ProtoReflect.Descriptor instead.
 func (*AppliedSnapshot) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{201}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *AppliedSnapshot) GetAdmit() []*WaitingGroup {
@@ -14376,7 +14428,7 @@ type MirrorShardStatus struct {
 
 func (x *MirrorShardStatus) Reset() {
 	*x = MirrorShardStatus{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14388,7 +14440,7 @@ func (x *MirrorShardStatus) String() string {
 func (*MirrorShardStatus) ProtoMessage() {}
 
 func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14401,7 +14453,7 @@ func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorShardStatus.ProtoReflect.Descriptor instead.
 func (*MirrorShardStatus) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{202}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *MirrorShardStatus) GetShard() *ShardID {
@@ -14518,7 +14570,7 @@ type MirrorDiscovery struct {
 
 func (x *MirrorDiscovery) Reset() {
 	*x = MirrorDiscovery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14530,7 +14582,7 @@ func (x *MirrorDiscovery) String() string {
 func (*MirrorDiscovery) ProtoMessage() {}
 
 func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14543,7 +14595,7 @@ func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorDiscovery.ProtoReflect.Descriptor instead.
 func (*MirrorDiscovery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{203}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *MirrorDiscovery) GetMirror() string {
@@ -14762,7 +14814,7 @@ type MirrorSchedules struct {
 
 func (x *MirrorSchedules) Reset() {
 	*x = MirrorSchedules{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14774,7 +14826,7 @@ func (x *MirrorSchedules) String() string {
 func (*MirrorSchedules) ProtoMessage() {}
 
 func (x *MirrorSchedules) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14787,7 +14839,7 @@ func (x *MirrorSchedules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSchedules.ProtoReflect.Descriptor instead.
 func (*MirrorSchedules) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{204}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *MirrorSchedules) GetTopic() string {
@@ -14836,7 +14888,7 @@ type MirrorNote struct {
 
 func (x *MirrorNote) Reset() {
 	*x = MirrorNote{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14848,7 +14900,7 @@ func (x *MirrorNote) String() string {
 func (*MirrorNote) ProtoMessage() {}
 
 func (x *MirrorNote) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14861,7 +14913,7 @@ func (x *MirrorNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorNote.ProtoReflect.Descriptor instead.
 func (*MirrorNote) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{205}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *MirrorNote) GetTopic() string {
@@ -14896,7 +14948,7 @@ type MirrorSkipped struct {
 
 func (x *MirrorSkipped) Reset() {
 	*x = MirrorSkipped{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14908,7 +14960,7 @@ func (x *MirrorSkipped) String() string {
 func (*MirrorSkipped) ProtoMessage() {}
 
 func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14921,7 +14973,7 @@ func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSkipped.ProtoReflect.Descriptor instead.
 func (*MirrorSkipped) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{206}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *MirrorSkipped) GetTopic() string {
@@ -14956,7 +15008,7 @@ type PutMirror struct {
 
 func (x *PutMirror) Reset() {
 	*x = PutMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14968,7 +15020,7 @@ func (x *PutMirror) String() string {
 func (*PutMirror) ProtoMessage() {}
 
 func (x *PutMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14981,7 +15033,7 @@ func (x *PutMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutMirror.ProtoReflect.Descriptor instead.
 func (*PutMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{207}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *PutMirror) GetMirror() *Mirror {
@@ -15018,7 +15070,7 @@ type StopMirror struct {
 
 func (x *StopMirror) Reset() {
 	*x = StopMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15030,7 +15082,7 @@ func (x *StopMirror) String() string {
 func (*StopMirror) ProtoMessage() {}
 
 func (x *StopMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15043,7 +15095,7 @@ func (x *StopMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopMirror.ProtoReflect.Descriptor instead.
 func (*StopMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{208}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *StopMirror) GetName() string {
@@ -15090,7 +15142,7 @@ type CancelPromotion struct {
 
 func (x *CancelPromotion) Reset() {
 	*x = CancelPromotion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15102,7 +15154,7 @@ func (x *CancelPromotion) String() string {
 func (*CancelPromotion) ProtoMessage() {}
 
 func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15115,7 +15167,7 @@ func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelPromotion.ProtoReflect.Descriptor instead.
 func (*CancelPromotion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{209}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *CancelPromotion) GetName() string {
@@ -15137,7 +15189,7 @@ type EndPromotion struct {
 
 func (x *EndPromotion) Reset() {
 	*x = EndPromotion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15149,7 +15201,7 @@ func (x *EndPromotion) String() string {
 func (*EndPromotion) ProtoMessage() {}
 
 func (x *EndPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15162,7 +15214,7 @@ func (x *EndPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndPromotion.ProtoReflect.Descriptor instead.
 func (*EndPromotion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{210}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *EndPromotion) GetName() string {
@@ -15203,7 +15255,7 @@ type EndSchemaImport struct {
 
 func (x *EndSchemaImport) Reset() {
 	*x = EndSchemaImport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15215,7 +15267,7 @@ func (x *EndSchemaImport) String() string {
 func (*EndSchemaImport) ProtoMessage() {}
 
 func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15228,7 +15280,7 @@ func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndSchemaImport.ProtoReflect.Descriptor instead.
 func (*EndSchemaImport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{211}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *EndSchemaImport) GetName() string {
@@ -15260,7 +15312,7 @@ type Cutover struct {
 
 func (x *Cutover) Reset() {
 	*x = Cutover{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15272,7 +15324,7 @@ func (x *Cutover) String() string {
 func (*Cutover) ProtoMessage() {}
 
 func (x *Cutover) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15285,7 +15337,7 @@ func (x *Cutover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cutover.ProtoReflect.Descriptor instead.
 func (*Cutover) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{212}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *Cutover) GetPromoteByMs() int64 {
@@ -15348,7 +15400,7 @@ type MirrorRegistry struct {
 
 func (x *MirrorRegistry) Reset() {
 	*x = MirrorRegistry{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15360,7 +15412,7 @@ func (x *MirrorRegistry) String() string {
 func (*MirrorRegistry) ProtoMessage() {}
 
 func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15373,7 +15425,7 @@ func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorRegistry.ProtoReflect.Descriptor instead.
 func (*MirrorRegistry) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{213}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *MirrorRegistry) GetUrl() string {
@@ -15421,7 +15473,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15433,7 +15485,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15446,7 +15498,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{214}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *Mirror) GetName() string {
@@ -15580,7 +15632,7 @@ type MirrorSource struct {
 
 func (x *MirrorSource) Reset() {
 	*x = MirrorSource{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15592,7 +15644,7 @@ func (x *MirrorSource) String() string {
 func (*MirrorSource) ProtoMessage() {}
 
 func (x *MirrorSource) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15605,7 +15657,7 @@ func (x *MirrorSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSource.ProtoReflect.Descriptor instead.
 func (*MirrorSource) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{215}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *MirrorSource) GetAddrs() []string {
@@ -15695,7 +15747,7 @@ type PauseMirror struct {
 
 func (x *PauseMirror) Reset() {
 	*x = PauseMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15707,7 +15759,7 @@ func (x *PauseMirror) String() string {
 func (*PauseMirror) ProtoMessage() {}
 
 func (x *PauseMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15720,7 +15772,7 @@ func (x *PauseMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseMirror.ProtoReflect.Descriptor instead.
 func (*PauseMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{216}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *PauseMirror) GetName() string {
@@ -15748,7 +15800,7 @@ type DeleteMirror struct {
 
 func (x *DeleteMirror) Reset() {
 	*x = DeleteMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15760,7 +15812,7 @@ func (x *DeleteMirror) String() string {
 func (*DeleteMirror) ProtoMessage() {}
 
 func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15773,7 +15825,7 @@ func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMirror.ProtoReflect.Descriptor instead.
 func (*DeleteMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{217}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *DeleteMirror) GetName() string {
@@ -15810,7 +15862,7 @@ type SyncMirror struct {
 
 func (x *SyncMirror) Reset() {
 	*x = SyncMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15822,7 +15874,7 @@ func (x *SyncMirror) String() string {
 func (*SyncMirror) ProtoMessage() {}
 
 func (x *SyncMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15835,7 +15887,7 @@ func (x *SyncMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirror.ProtoReflect.Descriptor instead.
 func (*SyncMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{218}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *SyncMirror) GetName() string {
@@ -15888,7 +15940,7 @@ type SourceTopic struct {
 
 func (x *SourceTopic) Reset() {
 	*x = SourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15900,7 +15952,7 @@ func (x *SourceTopic) String() string {
 func (*SourceTopic) ProtoMessage() {}
 
 func (x *SourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15913,7 +15965,7 @@ func (x *SourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceTopic.ProtoReflect.Descriptor instead.
 func (*SourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{219}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *SourceTopic) GetId() []byte {
@@ -15979,7 +16031,7 @@ type NewSourceTopic struct {
 
 func (x *NewSourceTopic) Reset() {
 	*x = NewSourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15991,7 +16043,7 @@ func (x *NewSourceTopic) String() string {
 func (*NewSourceTopic) ProtoMessage() {}
 
 func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16004,7 +16056,7 @@ func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSourceTopic.ProtoReflect.Descriptor instead.
 func (*NewSourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{220}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *NewSourceTopic) GetName() string {
@@ -16059,7 +16111,7 @@ type ReportTierStore struct {
 
 func (x *ReportTierStore) Reset() {
 	*x = ReportTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16071,7 +16123,7 @@ func (x *ReportTierStore) String() string {
 func (*ReportTierStore) ProtoMessage() {}
 
 func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16084,7 +16136,7 @@ func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTierStore.ProtoReflect.Descriptor instead.
 func (*ReportTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{221}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *ReportTierStore) GetBroker() int32 {
@@ -16112,7 +16164,7 @@ type RecordCommits struct {
 
 func (x *RecordCommits) Reset() {
 	*x = RecordCommits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16124,7 +16176,7 @@ func (x *RecordCommits) String() string {
 func (*RecordCommits) ProtoMessage() {}
 
 func (x *RecordCommits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16137,7 +16189,7 @@ func (x *RecordCommits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordCommits.ProtoReflect.Descriptor instead.
 func (*RecordCommits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{222}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{223}
 }
 
 func (x *RecordCommits) GetTopic() []byte {
@@ -16176,7 +16228,7 @@ type ClaimTierStore struct {
 
 func (x *ClaimTierStore) Reset() {
 	*x = ClaimTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16188,7 +16240,7 @@ func (x *ClaimTierStore) String() string {
 func (*ClaimTierStore) ProtoMessage() {}
 
 func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16201,7 +16253,7 @@ func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimTierStore.ProtoReflect.Descriptor instead.
 func (*ClaimTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{223}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *ClaimTierStore) GetBroker() int32 {
@@ -16266,7 +16318,7 @@ type UpdateTier struct {
 
 func (x *UpdateTier) Reset() {
 	*x = UpdateTier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16278,7 +16330,7 @@ func (x *UpdateTier) String() string {
 func (*UpdateTier) ProtoMessage() {}
 
 func (x *UpdateTier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16291,7 +16343,7 @@ func (x *UpdateTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateTier.ProtoReflect.Descriptor instead.
 func (*UpdateTier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{224}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *UpdateTier) GetShard() *ShardID {
@@ -16338,7 +16390,7 @@ type FinishTierDeletion struct {
 
 func (x *FinishTierDeletion) Reset() {
 	*x = FinishTierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16350,7 +16402,7 @@ func (x *FinishTierDeletion) String() string {
 func (*FinishTierDeletion) ProtoMessage() {}
 
 func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16363,7 +16415,7 @@ func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishTierDeletion.ProtoReflect.Descriptor instead.
 func (*FinishTierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{225}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *FinishTierDeletion) GetTierDeletion() *TierDeletion {
@@ -16394,7 +16446,7 @@ type Tier struct {
 
 func (x *Tier) Reset() {
 	*x = Tier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16406,7 +16458,7 @@ func (x *Tier) String() string {
 func (*Tier) ProtoMessage() {}
 
 func (x *Tier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16419,7 +16471,7 @@ func (x *Tier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tier.ProtoReflect.Descriptor instead.
 func (*Tier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{226}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *Tier) GetGeneration() uint64 {
@@ -16523,7 +16575,7 @@ type EpochStart struct {
 
 func (x *EpochStart) Reset() {
 	*x = EpochStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16535,7 +16587,7 @@ func (x *EpochStart) String() string {
 func (*EpochStart) ProtoMessage() {}
 
 func (x *EpochStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16548,7 +16600,7 @@ func (x *EpochStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochStart.ProtoReflect.Descriptor instead.
 func (*EpochStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{227}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *EpochStart) GetEpoch() int32 {
@@ -16575,7 +16627,7 @@ type TakeoverStart struct {
 
 func (x *TakeoverStart) Reset() {
 	*x = TakeoverStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16587,7 +16639,7 @@ func (x *TakeoverStart) String() string {
 func (*TakeoverStart) ProtoMessage() {}
 
 func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16600,7 +16652,7 @@ func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeoverStart.ProtoReflect.Descriptor instead.
 func (*TakeoverStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{228}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *TakeoverStart) GetTakeover() uint32 {
@@ -16628,7 +16680,7 @@ type TierStore struct {
 
 func (x *TierStore) Reset() {
 	*x = TierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16640,7 +16692,7 @@ func (x *TierStore) String() string {
 func (*TierStore) ProtoMessage() {}
 
 func (x *TierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16653,7 +16705,7 @@ func (x *TierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStore.ProtoReflect.Descriptor instead.
 func (*TierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{229}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *TierStore) GetId() string {
@@ -16690,7 +16742,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16702,7 +16754,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16715,7 +16767,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{230}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *Claim) GetTakeover() uint32 {
@@ -16763,7 +16815,7 @@ type TierDeletion struct {
 
 func (x *TierDeletion) Reset() {
 	*x = TierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16775,7 +16827,7 @@ func (x *TierDeletion) String() string {
 func (*TierDeletion) ProtoMessage() {}
 
 func (x *TierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16788,7 +16840,7 @@ func (x *TierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierDeletion.ProtoReflect.Descriptor instead.
 func (*TierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{231}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *TierDeletion) GetTopic() []byte {
@@ -16823,7 +16875,7 @@ type ReportMirroredShard struct {
 
 func (x *ReportMirroredShard) Reset() {
 	*x = ReportMirroredShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16835,7 +16887,7 @@ func (x *ReportMirroredShard) String() string {
 func (*ReportMirroredShard) ProtoMessage() {}
 
 func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16848,7 +16900,7 @@ func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirroredShard.ProtoReflect.Descriptor instead.
 func (*ReportMirroredShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{232}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *ReportMirroredShard) GetBroker() int32 {
@@ -16931,7 +16983,7 @@ type AbortedTransaction struct {
 
 func (x *AbortedTransaction) Reset() {
 	*x = AbortedTransaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16943,7 +16995,7 @@ func (x *AbortedTransaction) String() string {
 func (*AbortedTransaction) ProtoMessage() {}
 
 func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16956,7 +17008,7 @@ func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortedTransaction.ProtoReflect.Descriptor instead.
 func (*AbortedTransaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{233}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *AbortedTransaction) GetProducerId() int64 {
@@ -16983,7 +17035,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16995,7 +17047,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17035,7 +17087,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17047,7 +17099,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17094,7 +17146,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17106,7 +17158,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17195,7 +17247,7 @@ type CacheRequest_CallWithSteps struct {
 
 func (x *CacheRequest_CallWithSteps) Reset() {
 	*x = CacheRequest_CallWithSteps{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17207,7 +17259,7 @@ func (x *CacheRequest_CallWithSteps) String() string {
 func (*CacheRequest_CallWithSteps) ProtoMessage() {}
 
 func (x *CacheRequest_CallWithSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17248,7 +17300,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17260,7 +17312,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17315,7 +17367,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17327,7 +17379,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17425,7 +17477,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17437,7 +17489,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17491,7 +17543,7 @@ type HTTPRequest_RecordID struct {
 
 func (x *HTTPRequest_RecordID) Reset() {
 	*x = HTTPRequest_RecordID{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17503,7 +17555,7 @@ func (x *HTTPRequest_RecordID) String() string {
 func (*HTTPRequest_RecordID) ProtoMessage() {}
 
 func (x *HTTPRequest_RecordID) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17544,7 +17596,7 @@ type HTTPRequest_Delivery struct {
 
 func (x *HTTPRequest_Delivery) Reset() {
 	*x = HTTPRequest_Delivery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17556,7 +17608,7 @@ func (x *HTTPRequest_Delivery) String() string {
 func (*HTTPRequest_Delivery) ProtoMessage() {}
 
 func (x *HTTPRequest_Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17625,7 +17677,7 @@ type HTTPRequest_Operation struct {
 
 func (x *HTTPRequest_Operation) Reset() {
 	*x = HTTPRequest_Operation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17637,7 +17689,7 @@ func (x *HTTPRequest_Operation) String() string {
 func (*HTTPRequest_Operation) ProtoMessage() {}
 
 func (x *HTTPRequest_Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17833,7 +17885,7 @@ type HTTPResult_RecordOutcome struct {
 
 func (x *HTTPResult_RecordOutcome) Reset() {
 	*x = HTTPResult_RecordOutcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17845,7 +17897,7 @@ func (x *HTTPResult_RecordOutcome) String() string {
 func (*HTTPResult_RecordOutcome) ProtoMessage() {}
 
 func (x *HTTPResult_RecordOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17898,7 +17950,7 @@ type HTTPResult_Outcome struct {
 
 func (x *HTTPResult_Outcome) Reset() {
 	*x = HTTPResult_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17910,7 +17962,7 @@ func (x *HTTPResult_Outcome) String() string {
 func (*HTTPResult_Outcome) ProtoMessage() {}
 
 func (x *HTTPResult_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17943,7 +17995,7 @@ type ActionQuery_Position struct {
 
 func (x *ActionQuery_Position) Reset() {
 	*x = ActionQuery_Position{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17955,7 +18007,7 @@ func (x *ActionQuery_Position) String() string {
 func (*ActionQuery_Position) ProtoMessage() {}
 
 func (x *ActionQuery_Position) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17995,7 +18047,7 @@ type ActionState_RecordCount struct {
 
 func (x *ActionState_RecordCount) Reset() {
 	*x = ActionState_RecordCount{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18007,7 +18059,7 @@ func (x *ActionState_RecordCount) String() string {
 func (*ActionState_RecordCount) ProtoMessage() {}
 
 func (x *ActionState_RecordCount) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18054,7 +18106,7 @@ type ActionState_Queue struct {
 
 func (x *ActionState_Queue) Reset() {
 	*x = ActionState_Queue{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18066,7 +18118,7 @@ func (x *ActionState_Queue) String() string {
 func (*ActionState_Queue) ProtoMessage() {}
 
 func (x *ActionState_Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18157,7 +18209,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18169,7 +18221,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18182,7 +18234,7 @@ func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleasedItems_Item.ProtoReflect.Descriptor instead.
 func (*ReleasedItems_Item) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61, 0}
 }
 
 func (x *ReleasedItems_Item) GetKind() string {
@@ -18224,7 +18276,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18236,7 +18288,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18249,7 +18301,7 @@ func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment_Key.ProtoReflect.Descriptor instead.
 func (*Enlistment_Key) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62, 0}
 }
 
 func (x *Enlistment_Key) GetTenant() string {
@@ -18283,7 +18335,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[257]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18295,7 +18347,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[257]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18308,7 +18360,7 @@ func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment_Producer.ProtoReflect.Descriptor instead.
 func (*Enlistment_Producer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62, 1}
 }
 
 func (x *Enlistment_Producer) GetId() int64 {
@@ -18340,7 +18392,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[257]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18352,7 +18404,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[257]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18365,7 +18417,7 @@ func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest_Marker.ProtoReflect.Descriptor instead.
 func (*MarkerRequest_Marker) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64, 0}
 }
 
 func (x *MarkerRequest_Marker) GetProducerId() int64 {
@@ -18427,7 +18479,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18439,7 +18491,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18452,7 +18504,7 @@ func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest_Target.ProtoReflect.Descriptor instead.
 func (*MarkerRequest_Target) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64, 1}
 }
 
 func (x *MarkerRequest_Target) GetShard() *ShardID {
@@ -18483,7 +18535,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18495,7 +18547,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18508,7 +18560,7 @@ func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveRequest_Transaction.ProtoReflect.Descriptor instead.
 func (*ResolveRequest_Transaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66, 0}
 }
 
 func (x *ResolveRequest_Transaction) GetShard() *ShardID {
@@ -18566,7 +18618,7 @@ type ScheduleDefinition_Timing struct {
 
 func (x *ScheduleDefinition_Timing) Reset() {
 	*x = ScheduleDefinition_Timing{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18578,7 +18630,7 @@ func (x *ScheduleDefinition_Timing) String() string {
 func (*ScheduleDefinition_Timing) ProtoMessage() {}
 
 func (x *ScheduleDefinition_Timing) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18591,7 +18643,7 @@ func (x *ScheduleDefinition_Timing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleDefinition_Timing.ProtoReflect.Descriptor instead.
 func (*ScheduleDefinition_Timing) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74, 0}
 }
 
 func (x *ScheduleDefinition_Timing) GetHasAt() bool {
@@ -18639,7 +18691,7 @@ type ScheduleDefinition_Header struct {
 
 func (x *ScheduleDefinition_Header) Reset() {
 	*x = ScheduleDefinition_Header{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[262]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18651,7 +18703,7 @@ func (x *ScheduleDefinition_Header) String() string {
 func (*ScheduleDefinition_Header) ProtoMessage() {}
 
 func (x *ScheduleDefinition_Header) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[262]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18664,7 +18716,7 @@ func (x *ScheduleDefinition_Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleDefinition_Header.ProtoReflect.Descriptor instead.
 func (*ScheduleDefinition_Header) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74, 1}
 }
 
 func (x *ScheduleDefinition_Header) GetKey() []byte {
@@ -18691,7 +18743,7 @@ type LagResponse_Point struct {
 
 func (x *LagResponse_Point) Reset() {
 	*x = LagResponse_Point{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[263]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[264]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18703,7 +18755,7 @@ func (x *LagResponse_Point) String() string {
 func (*LagResponse_Point) ProtoMessage() {}
 
 func (x *LagResponse_Point) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[263]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[264]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18716,7 +18768,7 @@ func (x *LagResponse_Point) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagResponse_Point.ProtoReflect.Descriptor instead.
 func (*LagResponse_Point) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90, 0}
 }
 
 func (x *LagResponse_Point) GetRecords() int64 {
@@ -18743,7 +18795,7 @@ type LagResponse_Series struct {
 
 func (x *LagResponse_Series) Reset() {
 	*x = LagResponse_Series{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[264]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[265]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18755,7 +18807,7 @@ func (x *LagResponse_Series) String() string {
 func (*LagResponse_Series) ProtoMessage() {}
 
 func (x *LagResponse_Series) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[264]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[265]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18768,7 +18820,7 @@ func (x *LagResponse_Series) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagResponse_Series.ProtoReflect.Descriptor instead.
 func (*LagResponse_Series) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90, 1}
 }
 
 func (x *LagResponse_Series) GetTopic() []byte {
@@ -18795,7 +18847,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[265]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[266]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18807,7 +18859,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[265]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[266]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18820,7 +18872,7 @@ func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity_Bucket.ProtoReflect.Descriptor instead.
 func (*NodeActivity_Bucket) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91, 0}
 }
 
 func (x *NodeActivity_Bucket) GetSeconds() float64 {
@@ -18849,7 +18901,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[266]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[267]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18861,7 +18913,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[266]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[267]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18874,7 +18926,7 @@ func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal_Guard.ProtoReflect.Descriptor instead.
 func (*Proposal_Guard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97, 0}
 }
 
 func (x *Proposal_Guard) GetTenant() string {
@@ -19332,7 +19384,10 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\x12\x14\n" +
 	"\x05queue\x18\x04 \x01(\tR\x05queue\x12\x12\n" +
 	"\x04user\x18\x05 \x01(\tR\x04user\x12*\n" +
-	"\x11reads_kafka_group\x18\x06 \x01(\bR\x0freadsKafkaGroup\"\x95\x01\n" +
+	"\x11reads_kafka_group\x18\x06 \x01(\bR\x0freadsKafkaGroup\"\\\n" +
+	"\x16ScheduleAuthorsRequest\x12(\n" +
+	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x18\n" +
+	"\aauthors\x18\x02 \x03(\tR\aauthors\"\x95\x01\n" +
 	"\x0eReleaseRequest\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x12\n" +
@@ -20533,9 +20588,10 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x04Wait\x12\x16.felix.rpc.HTTPRequest\x1a\x15.felix.rpc.HTTPResult2x\n" +
 	"\aActions\x129\n" +
 	"\aInspect\x12\x16.felix.rpc.ActionQuery\x1a\x16.felix.rpc.ActionState\x122\n" +
-	"\x05Apply\x12\x17.felix.rpc.ActionChange\x1a\x10.felix.rpc.Empty2G\n" +
+	"\x05Apply\x12\x17.felix.rpc.ActionChange\x1a\x10.felix.rpc.Empty2\x91\x01\n" +
 	"\aRelease\x12<\n" +
-	"\x05Shard\x12\x19.felix.rpc.ReleaseRequest\x1a\x18.felix.rpc.ReleasedItems2\xc0\x01\n" +
+	"\x05Shard\x12\x19.felix.rpc.ReleaseRequest\x1a\x18.felix.rpc.ReleasedItems\x12H\n" +
+	"\x0fScheduleAuthors\x12!.felix.rpc.ScheduleAuthorsRequest\x1a\x12.felix.rpc.Strings2\xc0\x01\n" +
 	"\fTransactions\x124\n" +
 	"\x06Enlist\x12\x15.felix.rpc.Enlistment\x1a\x13.felix.rpc.Enlisted\x12B\n" +
 	"\fWriteMarkers\x12\x18.felix.rpc.MarkerRequest\x1a\x18.felix.rpc.MarkerResults\x126\n" +
@@ -20593,7 +20649,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 270)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 271)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -20654,223 +20710,224 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*ActionQuery)(nil),                // 56: felix.rpc.ActionQuery
 	(*ActionState)(nil),                // 57: felix.rpc.ActionState
 	(*ActionChange)(nil),               // 58: felix.rpc.ActionChange
-	(*ReleaseRequest)(nil),             // 59: felix.rpc.ReleaseRequest
-	(*ReleasedItems)(nil),              // 60: felix.rpc.ReleasedItems
-	(*Enlistment)(nil),                 // 61: felix.rpc.Enlistment
-	(*Enlisted)(nil),                   // 62: felix.rpc.Enlisted
-	(*MarkerRequest)(nil),              // 63: felix.rpc.MarkerRequest
-	(*MarkerResults)(nil),              // 64: felix.rpc.MarkerResults
-	(*ResolveRequest)(nil),             // 65: felix.rpc.ResolveRequest
-	(*QueueCheckpoint)(nil),            // 66: felix.rpc.QueueCheckpoint
-	(*QueuePageQuery)(nil),             // 67: felix.rpc.QueuePageQuery
-	(*QueuePage)(nil),                  // 68: felix.rpc.QueuePage
-	(*QueuePageUpdate)(nil),            // 69: felix.rpc.QueuePageUpdate
-	(*QueuePageResult)(nil),            // 70: felix.rpc.QueuePageResult
-	(*ScheduleCheckpoint)(nil),         // 71: felix.rpc.ScheduleCheckpoint
-	(*SchedulePageUpdate)(nil),         // 72: felix.rpc.SchedulePageUpdate
-	(*ScheduleDefinition)(nil),         // 73: felix.rpc.ScheduleDefinition
-	(*ShareSubscriptionQuery)(nil),     // 74: felix.rpc.ShareSubscriptionQuery
-	(*ShareSubscription)(nil),          // 75: felix.rpc.ShareSubscription
-	(*WorkerLockRequest)(nil),          // 76: felix.rpc.WorkerLockRequest
-	(*WorkerLockResponse)(nil),         // 77: felix.rpc.WorkerLockResponse
-	(*QueueRef)(nil),                   // 78: felix.rpc.QueueRef
-	(*QueueSeek)(nil),                  // 79: felix.rpc.QueueSeek
-	(*QueueGroups)(nil),                // 80: felix.rpc.QueueGroups
-	(*QueueInfo)(nil),                  // 81: felix.rpc.QueueInfo
-	(*DeadLetter)(nil),                 // 82: felix.rpc.DeadLetter
-	(*DeadLetterList)(nil),             // 83: felix.rpc.DeadLetterList
-	(*DeadLetterCopy)(nil),             // 84: felix.rpc.DeadLetterCopy
-	(*DeadLetterQuery)(nil),            // 85: felix.rpc.DeadLetterQuery
-	(*BackupRead)(nil),                 // 86: felix.rpc.BackupRead
-	(*BackupCut)(nil),                  // 87: felix.rpc.BackupCut
-	(*LagRequest)(nil),                 // 88: felix.rpc.LagRequest
-	(*LagResponse)(nil),                // 89: felix.rpc.LagResponse
-	(*NodeActivity)(nil),               // 90: felix.rpc.NodeActivity
-	(*FeedRequest)(nil),                // 91: felix.rpc.FeedRequest
-	(*FeedResponse)(nil),               // 92: felix.rpc.FeedResponse
-	(*MemberList)(nil),                 // 93: felix.rpc.MemberList
-	(*Member)(nil),                     // 94: felix.rpc.Member
-	(*Leadership)(nil),                 // 95: felix.rpc.Leadership
-	(*Proposal)(nil),                   // 96: felix.rpc.Proposal
-	(*ClientCredential)(nil),           // 97: felix.rpc.ClientCredential
-	(*Command)(nil),                    // 98: felix.rpc.Command
-	(*AbandonShard)(nil),               // 99: felix.rpc.AbandonShard
-	(*ActivateSigningKey)(nil),         // 100: felix.rpc.ActivateSigningKey
-	(*AllocateProducerIDs)(nil),        // 101: felix.rpc.AllocateProducerIDs
-	(*AlterCredentials)(nil),           // 102: felix.rpc.AlterCredentials
-	(*AlterPartitions)(nil),            // 103: felix.rpc.AlterPartitions
-	(*ChangeACLs)(nil),                 // 104: felix.rpc.ChangeACLs
-	(*CreateLogin)(nil),                // 105: felix.rpc.CreateLogin
-	(*CreateNamespace)(nil),            // 106: felix.rpc.CreateNamespace
-	(*CreatePartitions)(nil),           // 107: felix.rpc.CreatePartitions
-	(*CreateResources)(nil),            // 108: felix.rpc.CreateResources
-	(*CreateStreams)(nil),              // 109: felix.rpc.CreateStreams
-	(*CreateTenant)(nil),               // 110: felix.rpc.CreateTenant
-	(*CreateTopics)(nil),               // 111: felix.rpc.CreateTopics
-	(*CreateUser)(nil),                 // 112: felix.rpc.CreateUser
-	(*DeleteCache)(nil),                // 113: felix.rpc.DeleteCache
-	(*DeleteGrouping)(nil),             // 114: felix.rpc.DeleteGrouping
-	(*DeleteIssuer)(nil),               // 115: felix.rpc.DeleteIssuer
-	(*DeleteNamespace)(nil),            // 116: felix.rpc.DeleteNamespace
-	(*DeletePolicy)(nil),               // 117: felix.rpc.DeletePolicy
-	(*DeleteTenant)(nil),               // 118: felix.rpc.DeleteTenant
-	(*DeleteTopics)(nil),               // 119: felix.rpc.DeleteTopics
-	(*DeleteUser)(nil),                 // 120: felix.rpc.DeleteUser
-	(*DrainNode)(nil),                  // 121: felix.rpc.DrainNode
-	(*FinalizeFeature)(nil),            // 122: felix.rpc.FinalizeFeature
-	(*FinalizeMetadataVersion)(nil),    // 123: felix.rpc.FinalizeMetadataVersion
-	(*InitializeTenant)(nil),           // 124: felix.rpc.InitializeTenant
-	(*MoveShards)(nil),                 // 125: felix.rpc.MoveShards
-	(*PausePlacement)(nil),             // 126: felix.rpc.PausePlacement
-	(*PlaceCache)(nil),                 // 127: felix.rpc.PlaceCache
-	(*PutGrouping)(nil),                // 128: felix.rpc.PutGrouping
-	(*PutIssuer)(nil),                  // 129: felix.rpc.PutIssuer
-	(*PutPolicy)(nil),                  // 130: felix.rpc.PutPolicy
-	(*PutSigningKey)(nil),              // 131: felix.rpc.PutSigningKey
-	(*ReassignPartitions)(nil),         // 132: felix.rpc.ReassignPartitions
-	(*RefreshLogin)(nil),               // 133: felix.rpc.RefreshLogin
-	(*RegisterNode)(nil),               // 134: felix.rpc.RegisterNode
-	(*RemoveNode)(nil),                 // 135: felix.rpc.RemoveNode
-	(*RevokeNode)(nil),                 // 136: felix.rpc.RevokeNode
-	(*ReportLostReplicas)(nil),         // 137: felix.rpc.ReportLostReplicas
-	(*ReportMissingLogs)(nil),          // 138: felix.rpc.ReportMissingLogs
-	(*MissingLog)(nil),                 // 139: felix.rpc.MissingLog
-	(*ReportLaterEpochs)(nil),          // 140: felix.rpc.ReportLaterEpochs
-	(*LaterEpoch)(nil),                 // 141: felix.rpc.LaterEpoch
-	(*RetireSigningKey)(nil),           // 142: felix.rpc.RetireSigningKey
-	(*RevokePrincipal)(nil),            // 143: felix.rpc.RevokePrincipal
-	(*SetClientQuotas)(nil),            // 144: felix.rpc.SetClientQuotas
-	(*SetGroupConfig)(nil),             // 145: felix.rpc.SetGroupConfig
-	(*DeadLetterGrant)(nil),            // 146: felix.rpc.DeadLetterGrant
-	(*SetNodeSettings)(nil),            // 147: felix.rpc.SetNodeSettings
-	(*SetQuota)(nil),                   // 148: felix.rpc.SetQuota
-	(*SetTopicConfigs)(nil),            // 149: felix.rpc.SetTopicConfigs
-	(*SetTopicDefaults)(nil),           // 150: felix.rpc.SetTopicDefaults
-	(*StartRebalance)(nil),             // 151: felix.rpc.StartRebalance
-	(*StopNode)(nil),                   // 152: felix.rpc.StopNode
-	(*ThrottleMoves)(nil),              // 153: felix.rpc.ThrottleMoves
-	(*ThrottleNode)(nil),               // 154: felix.rpc.ThrottleNode
-	(*UpdateCache)(nil),                // 155: felix.rpc.UpdateCache
-	(*UpdateStream)(nil),               // 156: felix.rpc.UpdateStream
-	(*Credential)(nil),                 // 157: felix.rpc.Credential
-	(*PartitionChange)(nil),            // 158: felix.rpc.PartitionChange
-	(*Login)(nil),                      // 159: felix.rpc.Login
-	(*NewPartitions)(nil),              // 160: felix.rpc.NewPartitions
-	(*NewStream)(nil),                  // 161: felix.rpc.NewStream
-	(*NewCache)(nil),                   // 162: felix.rpc.NewCache
-	(*NewSigningKey)(nil),              // 163: felix.rpc.NewSigningKey
-	(*NewTopic)(nil),                   // 164: felix.rpc.NewTopic
-	(*User)(nil),                       // 165: felix.rpc.User
-	(*Policy)(nil),                     // 166: felix.rpc.Policy
-	(*Grouping)(nil),                   // 167: felix.rpc.Grouping
-	(*TopicRef)(nil),                   // 168: felix.rpc.TopicRef
-	(*Issuer)(nil),                     // 169: felix.rpc.Issuer
-	(*ShardMove)(nil),                  // 170: felix.rpc.ShardMove
-	(*MoveLimits)(nil),                 // 171: felix.rpc.MoveLimits
-	(*Reassignment)(nil),               // 172: felix.rpc.Reassignment
-	(*Revocation)(nil),                 // 173: felix.rpc.Revocation
-	(*QuotaChange)(nil),                // 174: felix.rpc.QuotaChange
-	(*ConfigChange)(nil),               // 175: felix.rpc.ConfigChange
-	(*NodeSettings)(nil),               // 176: felix.rpc.NodeSettings
-	(*Scope)(nil),                      // 177: felix.rpc.Scope
-	(*TopicConfigChange)(nil),          // 178: felix.rpc.TopicConfigChange
-	(*Retention)(nil),                  // 179: felix.rpc.Retention
-	(*Result)(nil),                     // 180: felix.rpc.Result
-	(*QuotaEntity)(nil),                // 181: felix.rpc.QuotaEntity
-	(*RateChange)(nil),                 // 182: felix.rpc.RateChange
-	(*ItemResult)(nil),                 // 183: felix.rpc.ItemResult
-	(*Node)(nil),                       // 184: felix.rpc.Node
-	(*QuotaName)(nil),                  // 185: felix.rpc.QuotaName
-	(*Topic)(nil),                      // 186: felix.rpc.Topic
-	(*Cache)(nil),                      // 187: felix.rpc.Cache
-	(*Partition)(nil),                  // 188: felix.rpc.Partition
-	(*Transient)(nil),                  // 189: felix.rpc.Transient
-	(*Replacement)(nil),                // 190: felix.rpc.Replacement
-	(*MirrorReport)(nil),               // 191: felix.rpc.MirrorReport
-	(*WaitingGroup)(nil),               // 192: felix.rpc.WaitingGroup
-	(*CopiedGroup)(nil),                // 193: felix.rpc.CopiedGroup
-	(*CopyResult)(nil),                 // 194: felix.rpc.CopyResult
-	(*CopiedGroupsQuery)(nil),          // 195: felix.rpc.CopiedGroupsQuery
-	(*CopiedGroupList)(nil),            // 196: felix.rpc.CopiedGroupList
-	(*CopiedGroupTopics)(nil),          // 197: felix.rpc.CopiedGroupTopics
-	(*QueueFollowResult)(nil),          // 198: felix.rpc.QueueFollowResult
-	(*WrittenTopic)(nil),               // 199: felix.rpc.WrittenTopic
-	(*CopiedOffset)(nil),               // 200: felix.rpc.CopiedOffset
-	(*AppliedSnapshot)(nil),            // 201: felix.rpc.AppliedSnapshot
-	(*MirrorShardStatus)(nil),          // 202: felix.rpc.MirrorShardStatus
-	(*MirrorDiscovery)(nil),            // 203: felix.rpc.MirrorDiscovery
-	(*MirrorSchedules)(nil),            // 204: felix.rpc.MirrorSchedules
-	(*MirrorNote)(nil),                 // 205: felix.rpc.MirrorNote
-	(*MirrorSkipped)(nil),              // 206: felix.rpc.MirrorSkipped
-	(*PutMirror)(nil),                  // 207: felix.rpc.PutMirror
-	(*StopMirror)(nil),                 // 208: felix.rpc.StopMirror
-	(*CancelPromotion)(nil),            // 209: felix.rpc.CancelPromotion
-	(*EndPromotion)(nil),               // 210: felix.rpc.EndPromotion
-	(*EndSchemaImport)(nil),            // 211: felix.rpc.EndSchemaImport
-	(*Cutover)(nil),                    // 212: felix.rpc.Cutover
-	(*MirrorRegistry)(nil),             // 213: felix.rpc.MirrorRegistry
-	(*Mirror)(nil),                     // 214: felix.rpc.Mirror
-	(*MirrorSource)(nil),               // 215: felix.rpc.MirrorSource
-	(*PauseMirror)(nil),                // 216: felix.rpc.PauseMirror
-	(*DeleteMirror)(nil),               // 217: felix.rpc.DeleteMirror
-	(*SyncMirror)(nil),                 // 218: felix.rpc.SyncMirror
-	(*SourceTopic)(nil),                // 219: felix.rpc.SourceTopic
-	(*NewSourceTopic)(nil),             // 220: felix.rpc.NewSourceTopic
-	(*ReportTierStore)(nil),            // 221: felix.rpc.ReportTierStore
-	(*RecordCommits)(nil),              // 222: felix.rpc.RecordCommits
-	(*ClaimTierStore)(nil),             // 223: felix.rpc.ClaimTierStore
-	(*UpdateTier)(nil),                 // 224: felix.rpc.UpdateTier
-	(*FinishTierDeletion)(nil),         // 225: felix.rpc.FinishTierDeletion
-	(*Tier)(nil),                       // 226: felix.rpc.Tier
-	(*EpochStart)(nil),                 // 227: felix.rpc.EpochStart
-	(*TakeoverStart)(nil),              // 228: felix.rpc.TakeoverStart
-	(*TierStore)(nil),                  // 229: felix.rpc.TierStore
-	(*Claim)(nil),                      // 230: felix.rpc.Claim
-	(*TierDeletion)(nil),               // 231: felix.rpc.TierDeletion
-	(*ReportMirroredShard)(nil),        // 232: felix.rpc.ReportMirroredShard
-	(*AbortedTransaction)(nil),         // 233: felix.rpc.AbortedTransaction
-	nil,                                // 234: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 235: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 236: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 237: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 238: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 239: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 240: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 241: felix.rpc.CacheRequest.Call
-	(*CacheRequest_CallWithSteps)(nil), // 242: felix.rpc.CacheRequest.CallWithSteps
-	(*CacheRequest_Body)(nil),          // 243: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 244: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 245: felix.rpc.CacheOutcomes.Outcome
-	(*HTTPRequest_RecordID)(nil),       // 246: felix.rpc.HTTPRequest.RecordID
-	(*HTTPRequest_Delivery)(nil),       // 247: felix.rpc.HTTPRequest.Delivery
-	(*HTTPRequest_Operation)(nil),      // 248: felix.rpc.HTTPRequest.Operation
-	(*HTTPResult_RecordOutcome)(nil),   // 249: felix.rpc.HTTPResult.RecordOutcome
-	(*HTTPResult_Outcome)(nil),         // 250: felix.rpc.HTTPResult.Outcome
-	(*ActionQuery_Position)(nil),       // 251: felix.rpc.ActionQuery.Position
-	(*ActionState_RecordCount)(nil),    // 252: felix.rpc.ActionState.RecordCount
-	(*ActionState_Queue)(nil),          // 253: felix.rpc.ActionState.Queue
-	(*ReleasedItems_Item)(nil),         // 254: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 255: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 256: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 257: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 258: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 259: felix.rpc.ResolveRequest.Transaction
-	(*ScheduleDefinition_Timing)(nil),  // 260: felix.rpc.ScheduleDefinition.Timing
-	(*ScheduleDefinition_Header)(nil),  // 261: felix.rpc.ScheduleDefinition.Header
-	nil,                                // 262: felix.rpc.QueueGroups.GroupsEntry
-	(*LagResponse_Point)(nil),          // 263: felix.rpc.LagResponse.Point
-	(*LagResponse_Series)(nil),         // 264: felix.rpc.LagResponse.Series
-	(*NodeActivity_Bucket)(nil),        // 265: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 266: felix.rpc.Proposal.Guard
-	nil,                                // 267: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 268: felix.rpc.Topic.OverridesEntry
-	nil,                                // 269: felix.rpc.SourceTopic.ConfigsEntry
+	(*ScheduleAuthorsRequest)(nil),     // 59: felix.rpc.ScheduleAuthorsRequest
+	(*ReleaseRequest)(nil),             // 60: felix.rpc.ReleaseRequest
+	(*ReleasedItems)(nil),              // 61: felix.rpc.ReleasedItems
+	(*Enlistment)(nil),                 // 62: felix.rpc.Enlistment
+	(*Enlisted)(nil),                   // 63: felix.rpc.Enlisted
+	(*MarkerRequest)(nil),              // 64: felix.rpc.MarkerRequest
+	(*MarkerResults)(nil),              // 65: felix.rpc.MarkerResults
+	(*ResolveRequest)(nil),             // 66: felix.rpc.ResolveRequest
+	(*QueueCheckpoint)(nil),            // 67: felix.rpc.QueueCheckpoint
+	(*QueuePageQuery)(nil),             // 68: felix.rpc.QueuePageQuery
+	(*QueuePage)(nil),                  // 69: felix.rpc.QueuePage
+	(*QueuePageUpdate)(nil),            // 70: felix.rpc.QueuePageUpdate
+	(*QueuePageResult)(nil),            // 71: felix.rpc.QueuePageResult
+	(*ScheduleCheckpoint)(nil),         // 72: felix.rpc.ScheduleCheckpoint
+	(*SchedulePageUpdate)(nil),         // 73: felix.rpc.SchedulePageUpdate
+	(*ScheduleDefinition)(nil),         // 74: felix.rpc.ScheduleDefinition
+	(*ShareSubscriptionQuery)(nil),     // 75: felix.rpc.ShareSubscriptionQuery
+	(*ShareSubscription)(nil),          // 76: felix.rpc.ShareSubscription
+	(*WorkerLockRequest)(nil),          // 77: felix.rpc.WorkerLockRequest
+	(*WorkerLockResponse)(nil),         // 78: felix.rpc.WorkerLockResponse
+	(*QueueRef)(nil),                   // 79: felix.rpc.QueueRef
+	(*QueueSeek)(nil),                  // 80: felix.rpc.QueueSeek
+	(*QueueGroups)(nil),                // 81: felix.rpc.QueueGroups
+	(*QueueInfo)(nil),                  // 82: felix.rpc.QueueInfo
+	(*DeadLetter)(nil),                 // 83: felix.rpc.DeadLetter
+	(*DeadLetterList)(nil),             // 84: felix.rpc.DeadLetterList
+	(*DeadLetterCopy)(nil),             // 85: felix.rpc.DeadLetterCopy
+	(*DeadLetterQuery)(nil),            // 86: felix.rpc.DeadLetterQuery
+	(*BackupRead)(nil),                 // 87: felix.rpc.BackupRead
+	(*BackupCut)(nil),                  // 88: felix.rpc.BackupCut
+	(*LagRequest)(nil),                 // 89: felix.rpc.LagRequest
+	(*LagResponse)(nil),                // 90: felix.rpc.LagResponse
+	(*NodeActivity)(nil),               // 91: felix.rpc.NodeActivity
+	(*FeedRequest)(nil),                // 92: felix.rpc.FeedRequest
+	(*FeedResponse)(nil),               // 93: felix.rpc.FeedResponse
+	(*MemberList)(nil),                 // 94: felix.rpc.MemberList
+	(*Member)(nil),                     // 95: felix.rpc.Member
+	(*Leadership)(nil),                 // 96: felix.rpc.Leadership
+	(*Proposal)(nil),                   // 97: felix.rpc.Proposal
+	(*ClientCredential)(nil),           // 98: felix.rpc.ClientCredential
+	(*Command)(nil),                    // 99: felix.rpc.Command
+	(*AbandonShard)(nil),               // 100: felix.rpc.AbandonShard
+	(*ActivateSigningKey)(nil),         // 101: felix.rpc.ActivateSigningKey
+	(*AllocateProducerIDs)(nil),        // 102: felix.rpc.AllocateProducerIDs
+	(*AlterCredentials)(nil),           // 103: felix.rpc.AlterCredentials
+	(*AlterPartitions)(nil),            // 104: felix.rpc.AlterPartitions
+	(*ChangeACLs)(nil),                 // 105: felix.rpc.ChangeACLs
+	(*CreateLogin)(nil),                // 106: felix.rpc.CreateLogin
+	(*CreateNamespace)(nil),            // 107: felix.rpc.CreateNamespace
+	(*CreatePartitions)(nil),           // 108: felix.rpc.CreatePartitions
+	(*CreateResources)(nil),            // 109: felix.rpc.CreateResources
+	(*CreateStreams)(nil),              // 110: felix.rpc.CreateStreams
+	(*CreateTenant)(nil),               // 111: felix.rpc.CreateTenant
+	(*CreateTopics)(nil),               // 112: felix.rpc.CreateTopics
+	(*CreateUser)(nil),                 // 113: felix.rpc.CreateUser
+	(*DeleteCache)(nil),                // 114: felix.rpc.DeleteCache
+	(*DeleteGrouping)(nil),             // 115: felix.rpc.DeleteGrouping
+	(*DeleteIssuer)(nil),               // 116: felix.rpc.DeleteIssuer
+	(*DeleteNamespace)(nil),            // 117: felix.rpc.DeleteNamespace
+	(*DeletePolicy)(nil),               // 118: felix.rpc.DeletePolicy
+	(*DeleteTenant)(nil),               // 119: felix.rpc.DeleteTenant
+	(*DeleteTopics)(nil),               // 120: felix.rpc.DeleteTopics
+	(*DeleteUser)(nil),                 // 121: felix.rpc.DeleteUser
+	(*DrainNode)(nil),                  // 122: felix.rpc.DrainNode
+	(*FinalizeFeature)(nil),            // 123: felix.rpc.FinalizeFeature
+	(*FinalizeMetadataVersion)(nil),    // 124: felix.rpc.FinalizeMetadataVersion
+	(*InitializeTenant)(nil),           // 125: felix.rpc.InitializeTenant
+	(*MoveShards)(nil),                 // 126: felix.rpc.MoveShards
+	(*PausePlacement)(nil),             // 127: felix.rpc.PausePlacement
+	(*PlaceCache)(nil),                 // 128: felix.rpc.PlaceCache
+	(*PutGrouping)(nil),                // 129: felix.rpc.PutGrouping
+	(*PutIssuer)(nil),                  // 130: felix.rpc.PutIssuer
+	(*PutPolicy)(nil),                  // 131: felix.rpc.PutPolicy
+	(*PutSigningKey)(nil),              // 132: felix.rpc.PutSigningKey
+	(*ReassignPartitions)(nil),         // 133: felix.rpc.ReassignPartitions
+	(*RefreshLogin)(nil),               // 134: felix.rpc.RefreshLogin
+	(*RegisterNode)(nil),               // 135: felix.rpc.RegisterNode
+	(*RemoveNode)(nil),                 // 136: felix.rpc.RemoveNode
+	(*RevokeNode)(nil),                 // 137: felix.rpc.RevokeNode
+	(*ReportLostReplicas)(nil),         // 138: felix.rpc.ReportLostReplicas
+	(*ReportMissingLogs)(nil),          // 139: felix.rpc.ReportMissingLogs
+	(*MissingLog)(nil),                 // 140: felix.rpc.MissingLog
+	(*ReportLaterEpochs)(nil),          // 141: felix.rpc.ReportLaterEpochs
+	(*LaterEpoch)(nil),                 // 142: felix.rpc.LaterEpoch
+	(*RetireSigningKey)(nil),           // 143: felix.rpc.RetireSigningKey
+	(*RevokePrincipal)(nil),            // 144: felix.rpc.RevokePrincipal
+	(*SetClientQuotas)(nil),            // 145: felix.rpc.SetClientQuotas
+	(*SetGroupConfig)(nil),             // 146: felix.rpc.SetGroupConfig
+	(*DeadLetterGrant)(nil),            // 147: felix.rpc.DeadLetterGrant
+	(*SetNodeSettings)(nil),            // 148: felix.rpc.SetNodeSettings
+	(*SetQuota)(nil),                   // 149: felix.rpc.SetQuota
+	(*SetTopicConfigs)(nil),            // 150: felix.rpc.SetTopicConfigs
+	(*SetTopicDefaults)(nil),           // 151: felix.rpc.SetTopicDefaults
+	(*StartRebalance)(nil),             // 152: felix.rpc.StartRebalance
+	(*StopNode)(nil),                   // 153: felix.rpc.StopNode
+	(*ThrottleMoves)(nil),              // 154: felix.rpc.ThrottleMoves
+	(*ThrottleNode)(nil),               // 155: felix.rpc.ThrottleNode
+	(*UpdateCache)(nil),                // 156: felix.rpc.UpdateCache
+	(*UpdateStream)(nil),               // 157: felix.rpc.UpdateStream
+	(*Credential)(nil),                 // 158: felix.rpc.Credential
+	(*PartitionChange)(nil),            // 159: felix.rpc.PartitionChange
+	(*Login)(nil),                      // 160: felix.rpc.Login
+	(*NewPartitions)(nil),              // 161: felix.rpc.NewPartitions
+	(*NewStream)(nil),                  // 162: felix.rpc.NewStream
+	(*NewCache)(nil),                   // 163: felix.rpc.NewCache
+	(*NewSigningKey)(nil),              // 164: felix.rpc.NewSigningKey
+	(*NewTopic)(nil),                   // 165: felix.rpc.NewTopic
+	(*User)(nil),                       // 166: felix.rpc.User
+	(*Policy)(nil),                     // 167: felix.rpc.Policy
+	(*Grouping)(nil),                   // 168: felix.rpc.Grouping
+	(*TopicRef)(nil),                   // 169: felix.rpc.TopicRef
+	(*Issuer)(nil),                     // 170: felix.rpc.Issuer
+	(*ShardMove)(nil),                  // 171: felix.rpc.ShardMove
+	(*MoveLimits)(nil),                 // 172: felix.rpc.MoveLimits
+	(*Reassignment)(nil),               // 173: felix.rpc.Reassignment
+	(*Revocation)(nil),                 // 174: felix.rpc.Revocation
+	(*QuotaChange)(nil),                // 175: felix.rpc.QuotaChange
+	(*ConfigChange)(nil),               // 176: felix.rpc.ConfigChange
+	(*NodeSettings)(nil),               // 177: felix.rpc.NodeSettings
+	(*Scope)(nil),                      // 178: felix.rpc.Scope
+	(*TopicConfigChange)(nil),          // 179: felix.rpc.TopicConfigChange
+	(*Retention)(nil),                  // 180: felix.rpc.Retention
+	(*Result)(nil),                     // 181: felix.rpc.Result
+	(*QuotaEntity)(nil),                // 182: felix.rpc.QuotaEntity
+	(*RateChange)(nil),                 // 183: felix.rpc.RateChange
+	(*ItemResult)(nil),                 // 184: felix.rpc.ItemResult
+	(*Node)(nil),                       // 185: felix.rpc.Node
+	(*QuotaName)(nil),                  // 186: felix.rpc.QuotaName
+	(*Topic)(nil),                      // 187: felix.rpc.Topic
+	(*Cache)(nil),                      // 188: felix.rpc.Cache
+	(*Partition)(nil),                  // 189: felix.rpc.Partition
+	(*Transient)(nil),                  // 190: felix.rpc.Transient
+	(*Replacement)(nil),                // 191: felix.rpc.Replacement
+	(*MirrorReport)(nil),               // 192: felix.rpc.MirrorReport
+	(*WaitingGroup)(nil),               // 193: felix.rpc.WaitingGroup
+	(*CopiedGroup)(nil),                // 194: felix.rpc.CopiedGroup
+	(*CopyResult)(nil),                 // 195: felix.rpc.CopyResult
+	(*CopiedGroupsQuery)(nil),          // 196: felix.rpc.CopiedGroupsQuery
+	(*CopiedGroupList)(nil),            // 197: felix.rpc.CopiedGroupList
+	(*CopiedGroupTopics)(nil),          // 198: felix.rpc.CopiedGroupTopics
+	(*QueueFollowResult)(nil),          // 199: felix.rpc.QueueFollowResult
+	(*WrittenTopic)(nil),               // 200: felix.rpc.WrittenTopic
+	(*CopiedOffset)(nil),               // 201: felix.rpc.CopiedOffset
+	(*AppliedSnapshot)(nil),            // 202: felix.rpc.AppliedSnapshot
+	(*MirrorShardStatus)(nil),          // 203: felix.rpc.MirrorShardStatus
+	(*MirrorDiscovery)(nil),            // 204: felix.rpc.MirrorDiscovery
+	(*MirrorSchedules)(nil),            // 205: felix.rpc.MirrorSchedules
+	(*MirrorNote)(nil),                 // 206: felix.rpc.MirrorNote
+	(*MirrorSkipped)(nil),              // 207: felix.rpc.MirrorSkipped
+	(*PutMirror)(nil),                  // 208: felix.rpc.PutMirror
+	(*StopMirror)(nil),                 // 209: felix.rpc.StopMirror
+	(*CancelPromotion)(nil),            // 210: felix.rpc.CancelPromotion
+	(*EndPromotion)(nil),               // 211: felix.rpc.EndPromotion
+	(*EndSchemaImport)(nil),            // 212: felix.rpc.EndSchemaImport
+	(*Cutover)(nil),                    // 213: felix.rpc.Cutover
+	(*MirrorRegistry)(nil),             // 214: felix.rpc.MirrorRegistry
+	(*Mirror)(nil),                     // 215: felix.rpc.Mirror
+	(*MirrorSource)(nil),               // 216: felix.rpc.MirrorSource
+	(*PauseMirror)(nil),                // 217: felix.rpc.PauseMirror
+	(*DeleteMirror)(nil),               // 218: felix.rpc.DeleteMirror
+	(*SyncMirror)(nil),                 // 219: felix.rpc.SyncMirror
+	(*SourceTopic)(nil),                // 220: felix.rpc.SourceTopic
+	(*NewSourceTopic)(nil),             // 221: felix.rpc.NewSourceTopic
+	(*ReportTierStore)(nil),            // 222: felix.rpc.ReportTierStore
+	(*RecordCommits)(nil),              // 223: felix.rpc.RecordCommits
+	(*ClaimTierStore)(nil),             // 224: felix.rpc.ClaimTierStore
+	(*UpdateTier)(nil),                 // 225: felix.rpc.UpdateTier
+	(*FinishTierDeletion)(nil),         // 226: felix.rpc.FinishTierDeletion
+	(*Tier)(nil),                       // 227: felix.rpc.Tier
+	(*EpochStart)(nil),                 // 228: felix.rpc.EpochStart
+	(*TakeoverStart)(nil),              // 229: felix.rpc.TakeoverStart
+	(*TierStore)(nil),                  // 230: felix.rpc.TierStore
+	(*Claim)(nil),                      // 231: felix.rpc.Claim
+	(*TierDeletion)(nil),               // 232: felix.rpc.TierDeletion
+	(*ReportMirroredShard)(nil),        // 233: felix.rpc.ReportMirroredShard
+	(*AbortedTransaction)(nil),         // 234: felix.rpc.AbortedTransaction
+	nil,                                // 235: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 236: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 237: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 238: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 239: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 240: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 241: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 242: felix.rpc.CacheRequest.Call
+	(*CacheRequest_CallWithSteps)(nil), // 243: felix.rpc.CacheRequest.CallWithSteps
+	(*CacheRequest_Body)(nil),          // 244: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 245: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 246: felix.rpc.CacheOutcomes.Outcome
+	(*HTTPRequest_RecordID)(nil),       // 247: felix.rpc.HTTPRequest.RecordID
+	(*HTTPRequest_Delivery)(nil),       // 248: felix.rpc.HTTPRequest.Delivery
+	(*HTTPRequest_Operation)(nil),      // 249: felix.rpc.HTTPRequest.Operation
+	(*HTTPResult_RecordOutcome)(nil),   // 250: felix.rpc.HTTPResult.RecordOutcome
+	(*HTTPResult_Outcome)(nil),         // 251: felix.rpc.HTTPResult.Outcome
+	(*ActionQuery_Position)(nil),       // 252: felix.rpc.ActionQuery.Position
+	(*ActionState_RecordCount)(nil),    // 253: felix.rpc.ActionState.RecordCount
+	(*ActionState_Queue)(nil),          // 254: felix.rpc.ActionState.Queue
+	(*ReleasedItems_Item)(nil),         // 255: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 256: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 257: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 258: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 259: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 260: felix.rpc.ResolveRequest.Transaction
+	(*ScheduleDefinition_Timing)(nil),  // 261: felix.rpc.ScheduleDefinition.Timing
+	(*ScheduleDefinition_Header)(nil),  // 262: felix.rpc.ScheduleDefinition.Header
+	nil,                                // 263: felix.rpc.QueueGroups.GroupsEntry
+	(*LagResponse_Point)(nil),          // 264: felix.rpc.LagResponse.Point
+	(*LagResponse_Series)(nil),         // 265: felix.rpc.LagResponse.Series
+	(*NodeActivity_Bucket)(nil),        // 266: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 267: felix.rpc.Proposal.Guard
+	nil,                                // 268: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 269: felix.rpc.Topic.OverridesEntry
+	nil,                                // 270: felix.rpc.SourceTopic.ConfigsEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	234, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	235, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
 	24,  // 2: felix.rpc.SchemaCheck.queries:type_name -> felix.rpc.SchemaQuery
-	97,  // 3: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
+	98,  // 3: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
 	27,  // 4: felix.rpc.SchemaRequest.verified:type_name -> felix.rpc.SchemaClient
 	29,  // 5: felix.rpc.DiskReport.largest:type_name -> felix.rpc.ReplicaSize
 	8,   // 6: felix.rpc.ReplicaSize.shard:type_name -> felix.rpc.ShardID
@@ -20886,377 +20943,380 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	37,  // 16: felix.rpc.TierCheckRequest.accept:type_name -> felix.rpc.OffsetRange
 	37,  // 17: felix.rpc.TierCheck.lost:type_name -> felix.rpc.OffsetRange
 	8,   // 18: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	235, // 19: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	236, // 20: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	237, // 21: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	238, // 22: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	236, // 19: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	237, // 20: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	238, // 21: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	239, // 22: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
 	48,  // 23: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
 	49,  // 24: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	239, // 25: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	240, // 26: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	240, // 25: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	241, // 26: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	49,  // 27: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	243, // 28: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	245, // 29: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
-	97,  // 30: felix.rpc.HTTPRequest.credential:type_name -> felix.rpc.ClientCredential
-	248, // 31: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
-	250, // 32: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
-	244, // 33: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
-	249, // 34: felix.rpc.HTTPResult.published:type_name -> felix.rpc.HTTPResult.RecordOutcome
+	244, // 28: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	246, // 29: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	98,  // 30: felix.rpc.HTTPRequest.credential:type_name -> felix.rpc.ClientCredential
+	249, // 31: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
+	251, // 32: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
+	245, // 33: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
+	250, // 34: felix.rpc.HTTPResult.published:type_name -> felix.rpc.HTTPResult.RecordOutcome
 	8,   // 35: felix.rpc.ActionQuery.shard:type_name -> felix.rpc.ShardID
-	251, // 36: felix.rpc.ActionQuery.position:type_name -> felix.rpc.ActionQuery.Position
-	252, // 37: felix.rpc.ActionState.records:type_name -> felix.rpc.ActionState.RecordCount
-	253, // 38: felix.rpc.ActionState.queues:type_name -> felix.rpc.ActionState.Queue
+	252, // 36: felix.rpc.ActionQuery.position:type_name -> felix.rpc.ActionQuery.Position
+	253, // 37: felix.rpc.ActionState.records:type_name -> felix.rpc.ActionState.RecordCount
+	254, // 38: felix.rpc.ActionState.queues:type_name -> felix.rpc.ActionState.Queue
 	8,   // 39: felix.rpc.ActionChange.shard:type_name -> felix.rpc.ShardID
-	8,   // 40: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	254, // 41: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	255, // 42: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	256, // 43: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
-	8,   // 44: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
-	8,   // 45: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	257, // 46: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	258, // 47: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
-	9,   // 48: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	259, // 49: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
-	8,   // 50: felix.rpc.QueuePageQuery.shard:type_name -> felix.rpc.ShardID
-	66,  // 51: felix.rpc.QueuePageQuery.since:type_name -> felix.rpc.QueueCheckpoint
-	8,   // 52: felix.rpc.QueuePageUpdate.shard:type_name -> felix.rpc.ShardID
-	66,  // 53: felix.rpc.QueuePageResult.checkpoint:type_name -> felix.rpc.QueueCheckpoint
-	260, // 54: felix.rpc.ScheduleDefinition.timing:type_name -> felix.rpc.ScheduleDefinition.Timing
-	261, // 55: felix.rpc.ScheduleDefinition.headers:type_name -> felix.rpc.ScheduleDefinition.Header
-	8,   // 56: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
-	8,   // 57: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	262, // 58: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
-	82,  // 59: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
-	8,   // 60: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
-	8,   // 61: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
-	8,   // 62: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
-	8,   // 63: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
-	8,   // 64: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	264, // 65: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
-	265, // 66: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
-	94,  // 67: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
-	94,  // 68: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
-	98,  // 69: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	266, // 70: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
-	97,  // 71: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
-	99,  // 72: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
-	100, // 73: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
-	101, // 74: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
-	102, // 75: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
-	103, // 76: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
-	105, // 77: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
-	106, // 78: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
-	107, // 79: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
-	108, // 80: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
-	109, // 81: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
-	110, // 82: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
-	111, // 83: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
-	112, // 84: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
-	113, // 85: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
-	114, // 86: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
-	115, // 87: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
-	116, // 88: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
-	117, // 89: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
-	118, // 90: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
-	119, // 91: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
-	120, // 92: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
-	121, // 93: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
-	122, // 94: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
-	123, // 95: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
-	124, // 96: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
-	125, // 97: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
-	126, // 98: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
-	127, // 99: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
-	128, // 100: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
-	129, // 101: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
-	130, // 102: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
-	131, // 103: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
-	132, // 104: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
-	133, // 105: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
-	134, // 106: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
-	135, // 107: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
-	137, // 108: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
-	142, // 109: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
-	136, // 110: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
-	143, // 111: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
-	144, // 112: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
-	145, // 113: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
-	147, // 114: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
-	148, // 115: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
-	149, // 116: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
-	150, // 117: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
-	151, // 118: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
-	152, // 119: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
-	153, // 120: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
-	154, // 121: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
-	155, // 122: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
-	156, // 123: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
-	104, // 124: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	207, // 125: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
-	216, // 126: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
-	217, // 127: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
-	218, // 128: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
-	232, // 129: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
-	208, // 130: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
-	210, // 131: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
-	211, // 132: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
-	221, // 133: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
-	224, // 134: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
-	225, // 135: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
-	223, // 136: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
-	222, // 137: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
-	209, // 138: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
-	138, // 139: felix.rpc.Command.report_missing_logs:type_name -> felix.rpc.ReportMissingLogs
-	140, // 140: felix.rpc.Command.report_later_epochs:type_name -> felix.rpc.ReportLaterEpochs
-	157, // 141: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	157, // 142: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	158, // 143: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	166, // 144: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
-	166, // 145: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
-	159, // 146: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	160, // 147: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	161, // 148: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	162, // 149: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	161, // 150: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	163, // 151: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	164, // 152: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	165, // 153: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	166, // 154: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	167, // 155: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	166, // 156: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	168, // 157: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	163, // 158: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	166, // 159: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	167, // 160: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	169, // 161: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	170, // 162: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	171, // 163: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	167, // 164: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	169, // 165: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	166, // 166: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	163, // 167: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	172, // 168: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
-	8,   // 169: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	139, // 170: felix.rpc.ReportMissingLogs.logs:type_name -> felix.rpc.MissingLog
-	8,   // 171: felix.rpc.MissingLog.shard:type_name -> felix.rpc.ShardID
-	141, // 172: felix.rpc.ReportLaterEpochs.logs:type_name -> felix.rpc.LaterEpoch
-	8,   // 173: felix.rpc.LaterEpoch.shard:type_name -> felix.rpc.ShardID
-	173, // 174: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	174, // 175: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	175, // 176: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	146, // 177: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
-	176, // 178: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	177, // 179: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	178, // 180: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	175, // 181: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	168, // 182: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	168, // 183: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	7,   // 184: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	168, // 185: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	179, // 186: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	168, // 187: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	7,   // 188: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	267, // 189: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	157, // 190: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	7,   // 191: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	181, // 192: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	182, // 193: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	168, // 194: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	175, // 195: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	183, // 196: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	184, // 197: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	9,   // 198: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	185, // 199: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	185, // 200: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	9,   // 201: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	186, // 202: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	187, // 203: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	176, // 204: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	268, // 205: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	188, // 206: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	189, // 207: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	190, // 208: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
-	202, // 209: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
-	203, // 210: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
-	192, // 211: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
-	200, // 212: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
-	200, // 213: felix.rpc.CopiedGroup.queues:type_name -> felix.rpc.CopiedOffset
-	8,   // 214: felix.rpc.CopiedGroup.with_state:type_name -> felix.rpc.ShardID
-	197, // 215: felix.rpc.CopiedGroupList.groups:type_name -> felix.rpc.CopiedGroupTopics
-	8,   // 216: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
-	192, // 217: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
-	200, // 218: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
-	192, // 219: felix.rpc.AppliedSnapshot.unreadable:type_name -> felix.rpc.WaitingGroup
-	8,   // 220: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
-	206, // 221: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
-	206, // 222: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
-	199, // 223: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
-	205, // 224: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
-	205, // 225: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
-	204, // 226: felix.rpc.MirrorDiscovery.schedules:type_name -> felix.rpc.MirrorSchedules
-	214, // 227: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
-	212, // 228: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
-	212, // 229: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
-	215, // 230: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
-	213, // 231: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
-	212, // 232: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
-	219, // 233: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
-	269, // 234: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
-	220, // 235: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
-	229, // 236: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
-	230, // 237: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
-	8,   // 238: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
-	226, // 239: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
-	231, // 240: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
-	227, // 241: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
-	228, // 242: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
-	233, // 243: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
-	45,  // 244: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	45,  // 245: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	45,  // 246: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	46,  // 247: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	9,   // 248: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	241, // 249: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
-	241, // 250: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
-	242, // 251: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
-	9,   // 252: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	244, // 253: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	244, // 254: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
-	247, // 255: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
-	241, // 256: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
-	246, // 257: felix.rpc.HTTPRequest.Operation.ids:type_name -> felix.rpc.HTTPRequest.RecordID
-	73,  // 258: felix.rpc.HTTPRequest.Operation.schedule:type_name -> felix.rpc.ScheduleDefinition
-	9,   // 259: felix.rpc.HTTPResult.RecordOutcome.err:type_name -> felix.rpc.Error
-	9,   // 260: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
-	8,   // 261: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	8,   // 262: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	81,  // 263: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	263, // 264: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
-	17,  // 265: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 266: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 267: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	19,  // 268: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 269: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	21,  // 270: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	26,  // 271: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	23,  // 272: felix.rpc.Schemas.Check:input_type -> felix.rpc.SchemaCheck
-	0,   // 273: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	30,  // 274: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 275: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	36,  // 276: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
-	36,  // 277: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
-	38,  // 278: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
-	0,   // 279: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
-	6,   // 280: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	43,  // 281: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 282: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	4,   // 283: felix.rpc.Broker.SchemaRejections:input_type -> felix.rpc.Bytes
-	50,  // 284: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	52,  // 285: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	54,  // 286: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
-	54,  // 287: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
-	56,  // 288: felix.rpc.Actions.Inspect:input_type -> felix.rpc.ActionQuery
-	58,  // 289: felix.rpc.Actions.Apply:input_type -> felix.rpc.ActionChange
-	59,  // 290: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	61,  // 291: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	63,  // 292: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	65,  // 293: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	8,   // 294: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	85,  // 295: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	78,  // 296: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	79,  // 297: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	78,  // 298: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	84,  // 299: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
-	79,  // 300: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
-	79,  // 301: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
-	76,  // 302: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
-	67,  // 303: felix.rpc.Queues.ReadPage:input_type -> felix.rpc.QueuePageQuery
-	69,  // 304: felix.rpc.Queues.ApplyPage:input_type -> felix.rpc.QueuePageUpdate
-	79,  // 305: felix.rpc.Queues.CreateIfEmpty:input_type -> felix.rpc.QueueSeek
-	72,  // 306: felix.rpc.Schedules.ApplyPage:input_type -> felix.rpc.SchedulePageUpdate
-	74,  // 307: felix.rpc.ShareGroups.Subscription:input_type -> felix.rpc.ShareSubscriptionQuery
-	86,  // 308: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	87,  // 309: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 310: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 311: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	88,  // 312: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
-	96,  // 313: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 314: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	91,  // 315: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 316: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 317: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 318: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 319: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 320: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 321: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
-	193, // 322: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
-	195, // 323: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
-	201, // 324: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
-	0,   // 325: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 326: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	18,  // 327: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 328: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 329: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 330: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	22,  // 331: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	25,  // 332: felix.rpc.Schemas.Check:output_type -> felix.rpc.SchemaCheckResults
-	33,  // 333: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	31,  // 334: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 335: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	40,  // 336: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
-	40,  // 337: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
-	39,  // 338: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
-	28,  // 339: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
-	44,  // 340: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 341: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	47,  // 342: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	42,  // 343: felix.rpc.Broker.SchemaRejections:output_type -> felix.rpc.SchemaRejectionSummary
-	51,  // 344: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	53,  // 345: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	55,  // 346: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
-	55,  // 347: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
-	57,  // 348: felix.rpc.Actions.Inspect:output_type -> felix.rpc.ActionState
-	0,   // 349: felix.rpc.Actions.Apply:output_type -> felix.rpc.Empty
-	60,  // 350: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	62,  // 351: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	64,  // 352: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 353: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	80,  // 354: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	83,  // 355: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
-	81,  // 356: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 357: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 358: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	0,   // 359: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
-	198, // 360: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
-	0,   // 361: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
-	77,  // 362: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
-	68,  // 363: felix.rpc.Queues.ReadPage:output_type -> felix.rpc.QueuePage
-	70,  // 364: felix.rpc.Queues.ApplyPage:output_type -> felix.rpc.QueuePageResult
-	0,   // 365: felix.rpc.Queues.CreateIfEmpty:output_type -> felix.rpc.Empty
-	71,  // 366: felix.rpc.Schedules.ApplyPage:output_type -> felix.rpc.ScheduleCheckpoint
-	75,  // 367: felix.rpc.ShareGroups.Subscription:output_type -> felix.rpc.ShareSubscription
-	4,   // 368: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 369: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 370: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	90,  // 371: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	89,  // 372: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
-	180, // 373: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 374: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	92,  // 375: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 376: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	93,  // 377: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 378: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	95,  // 379: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 380: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	191, // 381: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
-	194, // 382: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
-	196, // 383: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
-	0,   // 384: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
-	325, // [325:385] is the sub-list for method output_type
-	265, // [265:325] is the sub-list for method input_type
-	265, // [265:265] is the sub-list for extension type_name
-	265, // [265:265] is the sub-list for extension extendee
-	0,   // [0:265] is the sub-list for field type_name
+	8,   // 40: felix.rpc.ScheduleAuthorsRequest.shard:type_name -> felix.rpc.ShardID
+	8,   // 41: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
+	255, // 42: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	256, // 43: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	257, // 44: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	8,   // 45: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
+	8,   // 46: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
+	258, // 47: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	259, // 48: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	9,   // 49: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
+	260, // 50: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	8,   // 51: felix.rpc.QueuePageQuery.shard:type_name -> felix.rpc.ShardID
+	67,  // 52: felix.rpc.QueuePageQuery.since:type_name -> felix.rpc.QueueCheckpoint
+	8,   // 53: felix.rpc.QueuePageUpdate.shard:type_name -> felix.rpc.ShardID
+	67,  // 54: felix.rpc.QueuePageResult.checkpoint:type_name -> felix.rpc.QueueCheckpoint
+	261, // 55: felix.rpc.ScheduleDefinition.timing:type_name -> felix.rpc.ScheduleDefinition.Timing
+	262, // 56: felix.rpc.ScheduleDefinition.headers:type_name -> felix.rpc.ScheduleDefinition.Header
+	8,   // 57: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
+	8,   // 58: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
+	263, // 59: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	83,  // 60: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
+	8,   // 61: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
+	8,   // 62: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
+	8,   // 63: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
+	8,   // 64: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
+	8,   // 65: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
+	265, // 66: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
+	266, // 67: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	95,  // 68: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
+	95,  // 69: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
+	99,  // 70: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
+	267, // 71: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	98,  // 72: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
+	100, // 73: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
+	101, // 74: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
+	102, // 75: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
+	103, // 76: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
+	104, // 77: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
+	106, // 78: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
+	107, // 79: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
+	108, // 80: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
+	109, // 81: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
+	110, // 82: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
+	111, // 83: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
+	112, // 84: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
+	113, // 85: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
+	114, // 86: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
+	115, // 87: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
+	116, // 88: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
+	117, // 89: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
+	118, // 90: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
+	119, // 91: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
+	120, // 92: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
+	121, // 93: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
+	122, // 94: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
+	123, // 95: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
+	124, // 96: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
+	125, // 97: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
+	126, // 98: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
+	127, // 99: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
+	128, // 100: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
+	129, // 101: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
+	130, // 102: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
+	131, // 103: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
+	132, // 104: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
+	133, // 105: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
+	134, // 106: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
+	135, // 107: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
+	136, // 108: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
+	138, // 109: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
+	143, // 110: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
+	137, // 111: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
+	144, // 112: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
+	145, // 113: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
+	146, // 114: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
+	148, // 115: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
+	149, // 116: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
+	150, // 117: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
+	151, // 118: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
+	152, // 119: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
+	153, // 120: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
+	154, // 121: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
+	155, // 122: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
+	156, // 123: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
+	157, // 124: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
+	105, // 125: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
+	208, // 126: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
+	217, // 127: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
+	218, // 128: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
+	219, // 129: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
+	233, // 130: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
+	209, // 131: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
+	211, // 132: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
+	212, // 133: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
+	222, // 134: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
+	225, // 135: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
+	226, // 136: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
+	224, // 137: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
+	223, // 138: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
+	210, // 139: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
+	139, // 140: felix.rpc.Command.report_missing_logs:type_name -> felix.rpc.ReportMissingLogs
+	141, // 141: felix.rpc.Command.report_later_epochs:type_name -> felix.rpc.ReportLaterEpochs
+	158, // 142: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	158, // 143: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	159, // 144: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	167, // 145: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
+	167, // 146: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
+	160, // 147: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	161, // 148: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	162, // 149: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	163, // 150: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	162, // 151: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	164, // 152: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	165, // 153: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	166, // 154: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	167, // 155: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	168, // 156: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	167, // 157: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	169, // 158: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	164, // 159: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	167, // 160: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	168, // 161: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	170, // 162: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	171, // 163: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	172, // 164: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	168, // 165: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	170, // 166: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	167, // 167: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	164, // 168: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	173, // 169: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	8,   // 170: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
+	140, // 171: felix.rpc.ReportMissingLogs.logs:type_name -> felix.rpc.MissingLog
+	8,   // 172: felix.rpc.MissingLog.shard:type_name -> felix.rpc.ShardID
+	142, // 173: felix.rpc.ReportLaterEpochs.logs:type_name -> felix.rpc.LaterEpoch
+	8,   // 174: felix.rpc.LaterEpoch.shard:type_name -> felix.rpc.ShardID
+	174, // 175: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	175, // 176: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	176, // 177: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	147, // 178: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
+	177, // 179: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	178, // 180: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	179, // 181: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	176, // 182: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	169, // 183: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	169, // 184: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	7,   // 185: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	169, // 186: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	180, // 187: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	169, // 188: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	7,   // 189: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	268, // 190: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	158, // 191: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	7,   // 192: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	182, // 193: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	183, // 194: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	169, // 195: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	176, // 196: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	184, // 197: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	185, // 198: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	9,   // 199: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	186, // 200: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	186, // 201: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	9,   // 202: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	187, // 203: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	188, // 204: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	177, // 205: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	269, // 206: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	189, // 207: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	190, // 208: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	191, // 209: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
+	203, // 210: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
+	204, // 211: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
+	193, // 212: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
+	201, // 213: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
+	201, // 214: felix.rpc.CopiedGroup.queues:type_name -> felix.rpc.CopiedOffset
+	8,   // 215: felix.rpc.CopiedGroup.with_state:type_name -> felix.rpc.ShardID
+	198, // 216: felix.rpc.CopiedGroupList.groups:type_name -> felix.rpc.CopiedGroupTopics
+	8,   // 217: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
+	193, // 218: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
+	201, // 219: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
+	193, // 220: felix.rpc.AppliedSnapshot.unreadable:type_name -> felix.rpc.WaitingGroup
+	8,   // 221: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
+	207, // 222: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
+	207, // 223: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
+	200, // 224: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
+	206, // 225: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
+	206, // 226: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
+	205, // 227: felix.rpc.MirrorDiscovery.schedules:type_name -> felix.rpc.MirrorSchedules
+	215, // 228: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
+	213, // 229: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
+	213, // 230: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
+	216, // 231: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
+	214, // 232: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
+	213, // 233: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
+	220, // 234: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
+	270, // 235: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
+	221, // 236: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
+	230, // 237: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
+	231, // 238: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
+	8,   // 239: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
+	227, // 240: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
+	232, // 241: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
+	228, // 242: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
+	229, // 243: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
+	234, // 244: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
+	45,  // 245: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	45,  // 246: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	45,  // 247: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	46,  // 248: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	9,   // 249: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	242, // 250: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
+	242, // 251: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
+	243, // 252: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
+	9,   // 253: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	245, // 254: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	245, // 255: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
+	248, // 256: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
+	242, // 257: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
+	247, // 258: felix.rpc.HTTPRequest.Operation.ids:type_name -> felix.rpc.HTTPRequest.RecordID
+	74,  // 259: felix.rpc.HTTPRequest.Operation.schedule:type_name -> felix.rpc.ScheduleDefinition
+	9,   // 260: felix.rpc.HTTPResult.RecordOutcome.err:type_name -> felix.rpc.Error
+	9,   // 261: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
+	8,   // 262: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	8,   // 263: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	82,  // 264: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	264, // 265: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
+	17,  // 266: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 267: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 268: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	19,  // 269: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 270: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	21,  // 271: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	26,  // 272: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	23,  // 273: felix.rpc.Schemas.Check:input_type -> felix.rpc.SchemaCheck
+	0,   // 274: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	30,  // 275: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 276: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	36,  // 277: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
+	36,  // 278: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
+	38,  // 279: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
+	0,   // 280: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
+	6,   // 281: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	43,  // 282: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 283: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	4,   // 284: felix.rpc.Broker.SchemaRejections:input_type -> felix.rpc.Bytes
+	50,  // 285: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	52,  // 286: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	54,  // 287: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
+	54,  // 288: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
+	56,  // 289: felix.rpc.Actions.Inspect:input_type -> felix.rpc.ActionQuery
+	58,  // 290: felix.rpc.Actions.Apply:input_type -> felix.rpc.ActionChange
+	60,  // 291: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	59,  // 292: felix.rpc.Release.ScheduleAuthors:input_type -> felix.rpc.ScheduleAuthorsRequest
+	62,  // 293: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	64,  // 294: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	66,  // 295: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	8,   // 296: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	86,  // 297: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	79,  // 298: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	80,  // 299: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	79,  // 300: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	85,  // 301: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
+	80,  // 302: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
+	80,  // 303: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
+	77,  // 304: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
+	68,  // 305: felix.rpc.Queues.ReadPage:input_type -> felix.rpc.QueuePageQuery
+	70,  // 306: felix.rpc.Queues.ApplyPage:input_type -> felix.rpc.QueuePageUpdate
+	80,  // 307: felix.rpc.Queues.CreateIfEmpty:input_type -> felix.rpc.QueueSeek
+	73,  // 308: felix.rpc.Schedules.ApplyPage:input_type -> felix.rpc.SchedulePageUpdate
+	75,  // 309: felix.rpc.ShareGroups.Subscription:input_type -> felix.rpc.ShareSubscriptionQuery
+	87,  // 310: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	88,  // 311: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 312: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 313: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	89,  // 314: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
+	97,  // 315: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 316: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	92,  // 317: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 318: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 319: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 320: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 321: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 322: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 323: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
+	194, // 324: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
+	196, // 325: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
+	202, // 326: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
+	0,   // 327: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 328: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 329: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 330: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 331: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 332: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 333: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	25,  // 334: felix.rpc.Schemas.Check:output_type -> felix.rpc.SchemaCheckResults
+	33,  // 335: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	31,  // 336: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 337: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	40,  // 338: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
+	40,  // 339: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
+	39,  // 340: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
+	28,  // 341: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
+	44,  // 342: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 343: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	47,  // 344: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	42,  // 345: felix.rpc.Broker.SchemaRejections:output_type -> felix.rpc.SchemaRejectionSummary
+	51,  // 346: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	53,  // 347: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	55,  // 348: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
+	55,  // 349: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
+	57,  // 350: felix.rpc.Actions.Inspect:output_type -> felix.rpc.ActionState
+	0,   // 351: felix.rpc.Actions.Apply:output_type -> felix.rpc.Empty
+	61,  // 352: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	6,   // 353: felix.rpc.Release.ScheduleAuthors:output_type -> felix.rpc.Strings
+	63,  // 354: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	65,  // 355: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 356: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	81,  // 357: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	84,  // 358: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	82,  // 359: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 360: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 361: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 362: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	199, // 363: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
+	0,   // 364: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
+	78,  // 365: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
+	69,  // 366: felix.rpc.Queues.ReadPage:output_type -> felix.rpc.QueuePage
+	71,  // 367: felix.rpc.Queues.ApplyPage:output_type -> felix.rpc.QueuePageResult
+	0,   // 368: felix.rpc.Queues.CreateIfEmpty:output_type -> felix.rpc.Empty
+	72,  // 369: felix.rpc.Schedules.ApplyPage:output_type -> felix.rpc.ScheduleCheckpoint
+	76,  // 370: felix.rpc.ShareGroups.Subscription:output_type -> felix.rpc.ShareSubscription
+	4,   // 371: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 372: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 373: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	91,  // 374: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	90,  // 375: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
+	181, // 376: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 377: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	93,  // 378: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 379: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	94,  // 380: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 381: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	96,  // 382: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 383: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	192, // 384: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
+	195, // 385: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
+	197, // 386: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
+	0,   // 387: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
+	327, // [327:388] is the sub-list for method output_type
+	266, // [266:327] is the sub-list for method input_type
+	266, // [266:266] is the sub-list for extension type_name
+	266, // [266:266] is the sub-list for extension extendee
+	0,   // [0:266] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -21264,7 +21324,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 	if File_internal_rpc_internal_rpcpb_rpc_proto != nil {
 		return
 	}
-	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98].OneofWrappers = []any{
+	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99].OneofWrappers = []any{
 		(*Command_AbandonShard)(nil),
 		(*Command_ActivateSigningKey)(nil),
 		(*Command_AllocateProducerIds)(nil),
@@ -21341,7 +21401,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   270,
+			NumMessages:   271,
 			NumExtensions: 0,
 			NumServices:   20,
 		},
