@@ -35,7 +35,7 @@ func (q *queueTarget) exists(ctx context.Context) (bool, error) {
 		return err == nil && info.Position != client.NoOffset, err
 	}
 	for _, shards := range [][]uint32{q.shards[:1], q.shards[1:]} { // the first one usually has it
-		if found, err := mapShards(ctx, q, shards, concurrentShards, hasGroup); slices.Contains(found, true) {
+		if found, err := mapShards(ctx, q, shards, concurrentRequests, hasGroup); slices.Contains(found, true) {
 			return true, nil
 		} else if err != nil {
 			return false, err

@@ -181,7 +181,7 @@ func (a *app) seekNatively(
 	if err := a.confirmNatively(ctx, q, action, question, req.Force); err != nil {
 		return err
 	}
-	limit := concurrentShards
+	limit := concurrentRequests
 	if len(req.Offsets) > 0 {
 		limit = 1 // an offset that is out of range must stop the later partitions
 	}
@@ -243,13 +243,13 @@ func (a *app) deleteNatively(ctx context.Context, q *queueTarget, action *cli.Ac
 	if err := a.confirmNatively(ctx, q, action, "delete "+q.name+" and its dead letters", force); err != nil {
 		return err
 	}
-	_, err := mapShards(ctx, q, q.shards, concurrentShards, q.Retire)
+	_, err := mapShards(ctx, q, q.shards, concurrentRequests, q.Retire)
 	if errors.Is(err, client.ErrInvalidRequest) || errors.Is(err, client.ErrUnsupported) { // before metadata version 3
 		if !force {
 			return cli.RejectedErrorf("a running worker would create %s again, and repeat its finished jobs: upgrade "+
 				"every node and run felixctl features finalize metadata_v3, or stop the workers and pass --force", q.name)
 		}
-		_, err = mapShards(ctx, q, q.shards, concurrentShards, q.Delete)
+		_, err = mapShards(ctx, q, q.shards, concurrentRequests, q.Delete)
 	}
 	if err != nil {
 		return err

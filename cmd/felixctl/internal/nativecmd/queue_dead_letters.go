@@ -65,6 +65,7 @@ func listDeadLetter(list *cli.ListWriter, l client.DeadLetter) error {
 // deadLetterAction describes a command that changes dead letters.
 type deadLetterAction struct {
 	name, short, done string
+	limit             int // of the calls of one that are in flight
 	one               func(*client.Queue, context.Context, uint32, int64) error
 	all               func(context.Context, *queueTarget) error
 }
@@ -73,13 +74,14 @@ func (a *app) queueRedriveCommand() *cobra.Command {
 	return a.deadLetterCommand(deadLetterAction{
 		name: "redrive", short: "Return dead letters to the queue with their attempts reset", done: "requeued",
 		one: (*client.Queue).Redrive, all: a.redriveAll,
+		limit: 1, // in an ordered queue, a job must not overtake an earlier one of its key
 	})
 }
 
 func (a *app) queueDiscardCommand() *cobra.Command {
 	return a.deadLetterCommand(deadLetterAction{
 		name: "discard", short: "Remove jobs from the dead-letter list", done: "discarded",
-		one: (*client.Queue).Discard, all: a.discardAll,
+		one: (*client.Queue).Discard, all: a.discardAll, limit: concurrentRequests,
 	})
 }
 
@@ -87,14 +89,14 @@ func (a *app) deadLetterCommand(action deadLetterAction) *cobra.Command {
 	var all bool
 	cmd := a.withQueue(&cobra.Command{
 		Use: action.name + " TOPIC GROUP [PARTITION:OFFSET...]", Short: action.short, Args: cli.MinArgs(2),
-		Long:    action.short + ". Name the jobs or pass --all.\nThe command stops at the first error.",
+		Long:    action.short + ". Name the jobs or pass --all.\n" + jobErrorsHelp,
 		Example: "  felixctl queue " + action.name + " emails senders 0:42 1:7",
 	}, func(ctx context.Context, q *queueTarget, args []string) error {
 		if all == (len(args) > 0) {
 			return cli.UsageErrorf("pass either jobs as PARTITION:OFFSET or --all")
 		}
 		if !all {
-			return a.updateJobs(ctx, q, args, action.done, func(j client.Job) error {
+			return a.updateJobs(ctx, q, args, action.done, action.limit, func(j client.Job) error {
 				return action.one(q.Queue, ctx, j.Shard, j.Offset)
 			})
 		}
@@ -114,20 +116,25 @@ func (a *app) warnIfPartial(done string, n int) {
 }
 
 func (a *app) redriveAll(ctx context.Context, q *queueTarget) error {
-	var requeued, remaining int
-	for _, shard := range q.shards {
+	type counts struct{ requeued, remaining int }
+	redrive := func(ctx context.Context, shard uint32) (counts, error) {
 		// Count first, because a redriven job can fail again at once.
 		before, err := q.Describe(ctx, shard)
-		var n int
-		if err == nil {
-			n, err = q.RedriveAll(ctx, shard)
-		}
 		if err != nil {
-			a.warnIfPartial("requeued", requeued)
-			return q.wrapError(ctx, shard, err)
+			return counts{}, err
 		}
-		requeued += n
-		remaining += max(int(before.DeadLetters)-n, 0)
+		n, err := q.RedriveAll(ctx, shard)
+		return counts{n, max(int(before.DeadLetters)-n, 0)}, err
+	}
+	results, err := mapShards(ctx, q, q.shards, concurrentRequests, redrive)
+	var requeued, remaining int
+	for _, r := range results {
+		requeued += r.requeued
+		remaining += r.remaining
+	}
+	if err != nil {
+		a.warnIfPartial("requeued", requeued)
+		return err
 	}
 	text := "requeued " + units.CountNoun(requeued, "job")
 	if remaining > 0 {
@@ -140,14 +147,14 @@ func (a *app) discardAll(ctx context.Context, q *queueTarget) error {
 	if err := a.Confirm("discard all dead letters of " + q.name); err != nil {
 		return err
 	}
+	counts, err := mapShards(ctx, q, q.shards, concurrentRequests, q.DiscardAll)
 	total := 0
-	for _, shard := range q.shards {
-		n, err := q.DiscardAll(ctx, shard)
-		if err != nil {
-			a.warnIfPartial("discarded", total)
-			return q.wrapError(ctx, shard, err)
-		}
+	for _, n := range counts {
 		total += n
+	}
+	if err != nil {
+		a.warnIfPartial("discarded", total)
+		return err
 	}
 	return a.PrintDone(map[string]int{"discarded": total}, "discarded %s", units.CountNoun(total, "job"))
 }

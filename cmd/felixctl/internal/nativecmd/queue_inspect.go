@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+	"github.com/felixlog/felix/internal/readahead"
 )
 
 // JobInfoRow is one entry in the output of "queue jobs". It has no content if the job is finished or has no record.
@@ -126,9 +127,13 @@ dead or finished. The table shortens keys and values; -o json has them whole.`,
 			return a.listJobs(ctx, q, &l, client.JobState(state), cmp.Or(limit, math.MaxInt))
 		}
 		var failed error // does not hide the other jobs
-		for _, j := range named {
-			if info, err := q.Job(ctx, j.Shard, j.Offset); err != nil {
-				failed = cmp.Or(failed, q.conn.wrapQueueError(ctx, q.name+", job "+rowOf(j).id(), err))
+		read := func(ctx context.Context, i int) (client.JobInfo, error) {
+			info, err := q.Job(ctx, named[i].Shard, named[i].Offset)
+			return info, q.conn.wrapQueueError(ctx, q.name+", job "+rowOf(named[i]).id(), err)
+		}
+		for info, err := range readahead.Each(ctx, len(named), concurrentRequests, read) {
+			if err != nil {
+				failed = cmp.Or(failed, err)
 			} else if err := l.add(info); err != nil {
 				return err
 			}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -68,86 +69,46 @@ func parseJobs(args []string) (jobs []client.Job, _ error) {
 	return jobs, nil
 }
 
-func (a *app) queuePollCommand() *cobra.Command {
-	var o client.PollOptions
-	var decoder recordio.Decoder
-	cmd := &cobra.Command{
-		Use: "poll TOPIC GROUP", Short: "Claim and print the next available jobs",
-		Long: `Claim and print the next available jobs, without waiting for new ones. Each job is delivered again after the
-visibility timeout unless you acknowledge it with felixctl queue ack. The suffix of a job's ID names this delivery,
-so that a late ack cannot finish another.`,
-		Args: cli.ExactArgs(2), Example: "  felixctl queue poll emails senders --count 10",
-	}
-	decoder.Register(cmd.Flags())
-	a.withQueue(cmd, func(ctx context.Context, q *queueTarget, _ []string) error {
-		if o.MaxJobs < 1 || o.Visibility < 0 {
-			return cli.UsageErrorf("--count and --visibility must be positive")
-		}
-		if err := decoder.Open(a.App, cmd, !a.WantsJSON()); err != nil {
-			return err
-		}
-		defer decoder.Close()
-		// A shard without the group would show no lag, and a share consumer would start at its end.
-		if q.isNew(ctx) {
-			join := func(ctx context.Context, shard uint32) (none struct{}, _ error) { return none, q.Join(ctx, shard) }
-			if _, err := mapShards(ctx, q, q.shards, concurrentShards, join); err != nil {
-				return err
-			}
-			a.warnOfCreation(q)
-		}
-		list := a.NewListWriter("JOB", "ATTEMPTS", "KEY", "HEADERS", "VALUE")
-		wanted := o.MaxJobs
-		for _, shard := range q.shards { // in turn, because concurrent polls could claim too many jobs
-			jobs, err := q.Poll(ctx, shard, o)
-			if err != nil {
-				if o.MaxJobs < wanted {
-					_ = list.Finish() // these jobs are claimed, so print them; err matters more than a failure of that
-				}
-				return q.wrapError(ctx, shard, err)
-			}
-			for _, j := range jobs {
-				row := JobRow{Shard: j.Shard, Offset: j.Offset, Delivery: formatDelivery(j), Attempts: j.Attempts}
-				stored := newRecord(j.Key, j.Value, j.Headers)
-				stored.Partition, stored.Offset = int32(j.Shard), j.Offset
-				rec := decoder.Decode(stored)
-				row.Content = new(recordio.ContentOf(rec))
-				var headers []string
-				for _, h := range j.Headers {
-					headers = append(headers, h.Key+"="+string(h.Value))
-				}
-				if err := list.Add(row, row.Delivery, strconv.Itoa(j.Attempts), cli.EscapeUnprintable(string(rec.Key)),
-					cli.EscapeUnprintable(strings.Join(headers, ",")), cli.EscapeUnprintable(string(rec.Value))); err != nil {
-					return err
-				}
-			}
-			if o.MaxJobs -= len(jobs); o.MaxJobs <= 0 {
-				break
-			}
-		}
-		return list.Finish()
-	})
-	cmd.Flags().IntVar(&o.MaxJobs, "count", 1, "maximum number of jobs to claim")
-	cli.DurationVar(cmd.Flags(), &o.Visibility, "visibility", 0,
-		"how long the jobs stay claimed; 0 uses the queue's setting")
-	return cmd
-}
+// jobErrorsHelp describes how updateJobs handles errors.
+const jobErrorsHelp = `A job in the wrong state does not stop the others. Any other failure does. If only some jobs
+were changed, a warning lists the rest.`
 
-// updateJobs calls update once for each job in args, and stops at the first error. It changes nothing if an argument
-// is malformed. done is the action in the past tense.
+// updateJobs calls update once for each job in args, for up to limit at a time. It changes nothing if an argument is
+// malformed, and otherwise returns the error of the first job that has failed. done is the action in the past tense.
 func (a *app) updateJobs(
-	ctx context.Context, q *queueTarget, args []string, done string, update func(client.Job) error,
+	ctx context.Context, q *queueTarget, args []string, done string, limit int, update func(client.Job) error,
 ) error {
 	jobs, err := parseJobs(args)
 	if err != nil {
 		return err
 	}
+	shards := map[uint32]bool{}
+	for _, j := range jobs {
+		shards[j.Shard] = true
+	}
+	if len(shards) > concurrentRequests {
+		limit = min(limit, concurrentRequests) // only the jobs of one shard share a request
+	}
+	errs := make([]error, len(jobs))
+	called := callEach(len(jobs), limit, func(i int) bool {
+		err := update(jobs[i])
+		errs[i] = err
+		// These errors concern only one job. After another, each further job could wait for the whole timeout.
+		return err == nil || errors.Is(err, client.ErrStaleClaim) || errors.Is(err, client.ErrInvalidRequest)
+	})
 	rows := make([]JobRow, len(jobs))
+	var unconfirmed []string
 	for i, j := range jobs {
 		rows[i] = rowOf(j)
-		if err := update(j); err != nil {
-			a.warnIfPartial(done, i)
-			return q.conn.wrapQueueError(ctx, q.name+", job "+rows[i].id(), err)
+		if errs[i] != nil || i >= called {
+			unconfirmed = append(unconfirmed, formatDelivery(j))
 		}
+	}
+	if i := slices.IndexFunc(errs, func(err error) bool { return err != nil }); i >= 0 {
+		if n := len(jobs) - len(unconfirmed); n > 0 {
+			a.Warnf("%s %s; not confirmed: %s", done, units.CountNoun(n, "job"), strings.Join(unconfirmed, " "))
+		}
+		return q.conn.wrapQueueError(ctx, q.name+", job "+rows[i].id(), errs[i])
 	}
 	if len(args) == 1 {
 		return a.PrintDone(rows[0], "%s job %s", done, rows[0].id())
@@ -161,11 +122,10 @@ func (a *app) queueJobCommands() []*cobra.Command {
 	command := func(name, short, done string, act func(context.Context, *queueTarget, client.Job) error) *cobra.Command {
 		return a.withQueue(&cobra.Command{
 			Use: name + " TOPIC GROUP PARTITION:OFFSET...", Short: short, Args: cli.MinArgs(3),
-			Long: short + ". With the suffix that poll prints, a job must still be in that delivery.\n" +
-				"The command stops at the first error.",
+			Long:    short + ". With the suffix that poll prints, a job must still be in that delivery.\n" + jobErrorsHelp,
 			Example: "  felixctl queue " + name + " emails senders 0:42 1:7",
 		}, func(ctx context.Context, q *queueTarget, args []string) error {
-			return a.updateJobs(ctx, q, args, done, func(job client.Job) error {
+			return a.updateJobs(ctx, q, args, done, concurrentUpdates, func(job client.Job) error {
 				job.Attempts = attempt
 				return act(ctx, q, job)
 			})
@@ -226,11 +186,15 @@ A running job is left alone, and makes the exit status 4. A failure does not sto
 				return q.CancelRecord(ctx, shard, offset, time.UnixMilli(timestampMs))
 			}
 		}
+		outcomes, errs := make([]client.CancelOutcome, len(jobs)), make([]error, len(jobs))
+		callEach(len(jobs), concurrentRequests, func(i int) bool {
+			outcomes[i], errs[i] = cancel(ctx, jobs[i].Shard, jobs[i].Offset)
+			return true
+		})
 		var failed, running error
 		view, rows := make([]CancelRow, len(jobs)), make([][]string, len(jobs))
 		for i, job := range jobs {
-			j := rowOf(job)
-			outcome, err := cancel(ctx, j.Shard, j.Offset)
+			j, outcome, err := rowOf(job), outcomes[i], errs[i]
 			view[i] = CancelRow{JobRow: j, Outcome: string(outcome)}
 			rows[i] = []string{j.id(), cli.EscapeUnprintable(string(outcome))}
 			if err != nil {

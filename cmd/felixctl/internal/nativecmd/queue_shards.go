@@ -4,41 +4,21 @@ import (
 	"context"
 	"iter"
 	"slices"
-	"sync/atomic"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/readahead"
 )
 
-// concurrentShards limits the requests that a queue command has in flight.
-const concurrentShards = 16
-
-// mapShards calls f for up to limit shards at a time, and returns the results in order. The first shard goes alone, so
-// that a missing permission costs one request. After an error it starts no more calls, but cancels none, because their
-// outcome would be unknown.
+// mapShards calls f for up to limit shards at a time, as callEach does, and returns the results in order. After an
+// error it starts no more calls.
 func mapShards[T any](
 	ctx context.Context, q *queueTarget, shards []uint32, limit int, f func(context.Context, uint32) (T, error),
 ) ([]T, error) {
 	results, errs := make([]T, len(shards)), make([]error, len(shards))
-	var failed atomic.Bool
-	var calls errgroup.Group
-	calls.SetLimit(limit)
-	for i, shard := range shards {
-		calls.Go(func() error {
-			if !failed.Load() {
-				results[i], errs[i] = f(ctx, shard)
-				if errs[i] != nil {
-					failed.Store(true)
-				}
-			}
-			return nil
-		})
-		if i == 0 || i == len(shards)-1 {
-			_ = calls.Wait() // the errors are in errs
-		}
-	}
+	callEach(len(shards), limit, func(i int) bool {
+		results[i], errs[i] = f(ctx, shards[i])
+		return errs[i] == nil
+	})
 	if i := slices.IndexFunc(errs, func(err error) bool { return err != nil }); i >= 0 {
 		return results, q.wrapError(ctx, shards[i], errs[i])
 	}
@@ -52,7 +32,7 @@ func readShards[T any](
 	return func(yield func(T, error) bool) {
 		shards := q.shards
 		readAt := func(ctx context.Context, i int) (T, error) { return read(ctx, q.shards[i]) }
-		for result, err := range readahead.Each(ctx, len(q.shards), concurrentShards, readAt) {
+		for result, err := range readahead.Each(ctx, len(q.shards), concurrentRequests, readAt) {
 			if err != nil {
 				err = q.wrapError(ctx, shards[0], err)
 			}
@@ -66,5 +46,5 @@ func readShards[T any](
 
 // describeAll returns the group's state on each of q.shards.
 func (q *queueTarget) describeAll(ctx context.Context) ([]client.QueueInfo, error) {
-	return mapShards(ctx, q, q.shards, concurrentShards, q.Describe)
+	return mapShards(ctx, q, q.shards, concurrentRequests, q.Describe)
 }

@@ -175,17 +175,19 @@ func (a *app) scheduleDeleteCommand() *cobra.Command {
 A name that does not exist makes the exit status 5, and does not stop the others. Any other failure does.`,
 		Args: cli.MinArgs(2), Example: "  felixctl schedule rm billing renew-c17", ValidArgsFunction: a.completeStream,
 		RunE: a.openSchedules(func(ctx context.Context, t scheduleTarget, names []string) error {
+			names = cli.Unique(names)
+			existed, errs := make([]bool, len(names)), make([]error, len(names))
+			called := callEach(len(names), concurrentRequests, func(i int) bool {
+				existed[i], errs[i] = t.DeleteSchedule(ctx, t.stream, names[i])
+				return errs[i] == nil // otherwise each further name could wait for the whole timeout
+			})
 			var out cli.Results[cli.DeleteResult]
-			for _, name := range cli.Unique(names) {
-				existed, err := t.DeleteSchedule(ctx, t.stream, name)
-				failed := err != nil
-				if !existed {
-					err = t.explain(ctx, name, cmp.Or(err, client.ErrNoSchedule))
+			for i, name := range names[:called] {
+				var err error
+				if !existed[i] {
+					err = t.explain(ctx, name, cmp.Or(errs[i], client.ErrNoSchedule))
 				}
-				out.Add(cli.DeleteResult{Name: name, Deleted: existed, Error: cli.ErrorText(err)}, "deleted", err, name)
-				if failed { // each further name could wait for the whole timeout
-					break
-				}
+				out.Add(cli.DeleteResult{Name: name, Deleted: existed[i], Error: cli.ErrorText(err)}, "deleted", err, name)
 			}
 			return out.Print(a.App, "NAME")
 		}),

@@ -1,0 +1,39 @@
+package nativecmd
+
+import (
+	"sync"
+	"sync/atomic"
+)
+
+const (
+	// concurrentRequests limits the requests that a command has in flight. Over TCP, each needs a socket.
+	concurrentRequests = 16
+	// concurrentUpdates applies instead to acks, nacks and rejections, which the client sends in batches.
+	concurrentUpdates = 256
+)
+
+// callEach calls f for the numbers below n, with up to limit calls at a time, and returns how many it has made. The
+// first call goes alone, so that a missing permission costs one request. Once a call has returned false, callEach
+// starts no more, but it cancels none, because their outcome would be unknown.
+func callEach(n, limit int, f func(i int) (proceed bool)) (called int) {
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	var stopped atomic.Bool
+	slots := make(chan struct{}, limit)
+	for i := range n {
+		slots <- struct{}{}
+		if stopped.Load() {
+			return i
+		}
+		calls.Go(func() {
+			if !f(i) {
+				stopped.Store(true)
+			}
+			<-slots
+		})
+		if i == 0 {
+			calls.Wait()
+		}
+	}
+	return n
+}
