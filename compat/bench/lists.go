@@ -8,6 +8,7 @@ import (
 	"net"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -21,6 +22,7 @@ const (
 	listRoundTrip = 20 * time.Millisecond
 	listedTopics  = 500
 	listedKeys    = 10_000
+	listedJobs    = 200
 )
 
 // listScenario times a felixctl command over a slow link, beside a control that needs few round trips.
@@ -38,6 +40,7 @@ func (b *bench) lists(ctx context.Context) {
 		}
 		return errorOf(b.felixctl(ctx, d, "backup create backups"))
 	}
+	const wideQueue = "A queue has 200 partitions without jobs."
 	for _, l := range []listScenario{
 		{"queues", "One of 500 topics has a queue.", createListedTopics, "queue ls", "queue ls t0"},
 		{
@@ -56,6 +59,15 @@ func (b *bench) lists(ctx context.Context) {
 			"cache-watch-200", "A cache has 10,000 values of 20 B in 200 partitions.", fillListedCache(200),
 			"cache watch listed --current --count 10000", "cache get listed " + cacheKey(0),
 		},
+		{"queue-poll-200", wideQueue, createListedQueue(200, 0), "queue poll listed workers", "queue jobs listed workers"},
+		{
+			"queue-redrive-200", wideQueue, createListedQueue(200, 0),
+			"queue redrive listed workers --all", "queue jobs listed workers",
+		},
+		{
+			"queue-ack-200", "JOBS are 200 delivered jobs of one partition. All trials but the first repeat their acks.",
+			createListedQueue(1, listedJobs), "queue ack listed workers JOBS", "queue ack listed workers 0:0",
+		},
 	} {
 		s := b.newScenario("lists", l.name, fmt.Sprintf("%s The time is that of `felixctl %s` over TCP, with a round trip "+
 			"of 20 ms. The control is `felixctl %s`.", l.text, l.command, l.control), "ms", "control ms", "server CPU ms")
@@ -65,29 +77,38 @@ func (b *bench) lists(ctx context.Context) {
 
 func (b *bench) listTrials(l listScenario) setUpFunc {
 	return func(ctx context.Context, v variant) (trial, error) {
-		d, err := b.deploy(ctx, v, 1)
-		if err == nil {
-			err = l.prepare(ctx, d)
+		api, apiErr := listenUntilDone(ctx)
+		native, err := listenUntilDone(ctx)
+		if err := errors.Join(apiErr, err); err != nil {
+			return nil, err
 		}
+		// A client sends its requests to the address that a leader advertises, so that must be the link's.
+		v.Env, v.tcp = append(slices.Clone(v.Env), "FELIX_CLIENT_ADVERTISE_ADDR="+native.Addr().String()), true
+		d, err := b.deploy(ctx, v, 1)
 		if err != nil {
 			return nil, err
 		}
-		api, apiErr := startSlowLink(ctx, d.felix.API)
-		native, err := startSlowLink(ctx, d.felix.Native)
+		go serveSlowLink(api, d.felix.API)
+		go serveSlowLink(native, d.felix.Native)
+		if err := l.prepare(ctx, d); err != nil {
+			return nil, err
+		}
 		dev := filepath.Join(d.felix.DataDir, "dev")
 		env := []string{
-			"FELIX_CONTROLPLANE_URL=http://" + api, "FELIX_CONTROLPLANE_TOKEN_FILE=" + filepath.Join(dev, "api-token"),
-			"FELIX_BROKERS=" + native, "FELIX_TRANSPORT=tcp", "FELIX_CA_FILE=" + filepath.Join(dev, "ca.pem"),
+			"FELIX_CONTROLPLANE_URL=http://" + api.Addr().String(),
+			"FELIX_CONTROLPLANE_TOKEN_FILE=" + filepath.Join(dev, "api-token"),
+			"FELIX_BROKERS=" + native.Addr().String(), "FELIX_TRANSPORT=tcp", "FELIX_CA_FILE=" + filepath.Join(dev, "ca.pem"),
 			"FELIX_TOKEN_FILE=" + filepath.Join(dev, "token"),
 		}
+		command := strings.Replace(l.command, "JOBS", listedJobIDs(), 1)
 		return func(ctx context.Context, _ time.Duration) (report.Figures, error) {
 			control, controlErr := b.felixctl(ctx, d, l.control, env...)
 			before, beforeErr := harness.CPUTime(d.pids...)
-			elapsed, runErr := b.felixctl(ctx, d, l.command, env...)
+			elapsed, runErr := b.felixctl(ctx, d, command, env...)
 			after, err := harness.CPUTime(d.pids...)
 			f := report.Figures{"ms": millis(elapsed), "control ms": millis(control), "server CPU ms": millis(after - before)}
 			return f, errors.Join(controlErr, beforeErr, runErr, err)
-		}, errors.Join(apiErr, err)
+		}, nil
 	}
 }
 
@@ -127,6 +148,36 @@ func createListedTopics(ctx context.Context, d *deployment) error {
 	return c.Queue(client.Stream{Name: "t0"}, "workers").Join(ctx, 0)
 }
 
+// createListedQueue creates a queue on every partition of a topic, and claims the given number of jobs in the first.
+func createListedQueue(shards uint32, jobs int) func(context.Context, *deployment) error {
+	return func(ctx context.Context, d *deployment) error {
+		c, err := d.dialFelix(ctx)
+		if err == nil {
+			err = createResource(ctx, &d.felix, "stream", map[string]any{"stream": "listed", "durable": true, "shards": shards})
+		}
+		stream := client.Stream{Name: "listed"}
+		for shard := uint32(0); shard < shards && err == nil; shard++ {
+			err = c.Queue(stream, "workers").Join(ctx, shard)
+		}
+		for i := 0; i < jobs && err == nil; i++ {
+			_, err = c.PublishOnce(ctx, stream, strconv.Itoa(i), client.Record{Value: textValue[:20], Shard: new(uint32(0))})
+		}
+		if err == nil {
+			_, err = c.Queue(stream, "workers").Poll(ctx, 0, client.PollOptions{MaxJobs: jobs, Visibility: time.Hour})
+		}
+		return err
+	}
+}
+
+// listedJobIDs returns felixctl's arguments for the first listedJobs jobs of partition 0.
+func listedJobIDs() string {
+	ids := make([]string, listedJobs)
+	for i := range ids {
+		ids[i] = "0:" + strconv.Itoa(i)
+	}
+	return strings.Join(ids, " ")
+}
+
 func fillListedCache(shards int) func(context.Context, *deployment) error {
 	return func(ctx context.Context, d *deployment) error {
 		c, err := d.dialFelix(ctx)
@@ -142,29 +193,29 @@ func fillListedCache(shards int) func(context.Context, *deployment) error {
 	}
 }
 
-// startSlowLink forwards TCP connections to target until ctx ends, and delays the data toward it by listRoundTrip.
-func startSlowLink(ctx context.Context, target string) (addr string, _ error) {
+func listenUntilDone(ctx context.Context) (net.Listener, error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
+	if err == nil {
+		closeAfter(ctx, listener)
 	}
-	closeAfter(ctx, listener)
-	go func() {
-		for {
-			near, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			far, err := net.Dial("tcp", target)
-			if err != nil {
-				_ = near.Close()
-				continue
-			}
-			go copyDelayed(far, near, listRoundTrip)
-			go copyDelayed(near, far, 0)
+	return listener, err
+}
+
+// serveSlowLink forwards connections to target until listener is closed, and delays the data toward it by listRoundTrip.
+func serveSlowLink(listener net.Listener, target string) {
+	for {
+		near, err := listener.Accept()
+		if err != nil {
+			return
 		}
-	}()
-	return listener.Addr().String(), nil
+		far, err := net.Dial("tcp", target)
+		if err != nil {
+			_ = near.Close()
+			continue
+		}
+		go copyDelayed(far, near, listRoundTrip)
+		go copyDelayed(near, far, 0)
+	}
 }
 
 // copyDelayed copies until src ends, and then closes dst.
