@@ -73,24 +73,26 @@ type loadFunc func(ctx context.Context, expired *loaded) (*loaded, error)
 func (c *Cache) peek(key cacheKey) (_ *loaded, isFresh bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.peekLocked(key)
+	return c.peekLocked(key, time.Time{})
 }
 
-func (c *Cache) peekLocked(key cacheKey) (_ *loaded, isFresh bool) {
+// peekLocked also counts an entry as expired unless its load began after the given time.
+func (c *Cache) peekLocked(key cacheKey, after time.Time) (_ *loaded, isFresh bool) {
 	e := c.entries[key]
 	if e == nil {
 		return nil, false
 	}
 	c.order.MoveToBack(&e.node)
-	return e.loaded, time.Now().Before(e.expires)
+	return e.loaded, time.Now().Before(e.expires) && e.expires.Add(-CacheTTL).After(after)
 }
 
 // get returns the schema of key. If it is missing or has expired, one caller at a time loads it. Errors are not shared
 // between them, because they depend on the user, and because a missing schema may just have been registered.
-func (c *Cache) get(ctx context.Context, key cacheKey, load loadFunc) (*loaded, error) {
+// An entry whose load did not begin after the given time has expired for this caller, but not for the others.
+func (c *Cache) get(ctx context.Context, key cacheKey, after time.Time, load loadFunc) (*loaded, error) {
 	for {
 		c.mu.Lock()
-		cached, isFresh := c.peekLocked(key)
+		cached, isFresh := c.peekLocked(key, after)
 		other := c.loading[key]
 		if !isFresh && other == nil {
 			c.loading[key] = make(chan struct{})

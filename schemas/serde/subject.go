@@ -61,10 +61,32 @@ type Subject struct {
 func (s *Subject) Encode(ctx context.Context, version int, json []byte, message string) ([]byte, error) {
 	key := s.key()
 	key.version = version
+	start, lookups := time.Now(), s.lookups
 	schema, err := s.lookUp(ctx, key)
 	if err != nil {
 		return nil, err
 	}
+	value, err := s.encodeWith(ctx, schema, json, message)
+	wasCached := s.lookups == lookups
+	if err == nil || version != Latest || !wasCached || errors.Is(err, ErrUnavailable) {
+		return value, err
+	}
+	// The value may be meant for a version that has just been registered, and a client does not repeat a rejected write.
+	// Other requests keep using the cached version meanwhile, so a client with bad values cannot delay them.
+	current, loadErr := s.loadThroughCache(ctx, key, start)
+	if loadErr == nil {
+		loadErr = s.checkUsable(current)
+	}
+	switch {
+	case loadErr != nil:
+		return nil, loadErr
+	case current.digest == schema.digest:
+		return nil, err
+	}
+	return s.encodeWith(ctx, current, json, message)
+}
+
+func (s *Subject) encodeWith(ctx context.Context, schema *loaded, json []byte, message string) ([]byte, error) {
 	if message != "" && schema.encoder.Type() != format.Protobuf {
 		return nil, fmt.Errorf("message applies only to Protobuf, but version %d of %s has the type %s",
 			schema.version, s.Name, schema.encoder.Type())
@@ -153,28 +175,35 @@ func (s *Subject) lookUp(ctx context.Context, key cacheKey) (_ *loaded, err erro
 	switch {
 	case isFresh:
 	case s.lookupsErr == nil:
-		if schema, err = s.loadThroughCache(ctx, key); err != nil {
+		if schema, err = s.loadThroughCache(ctx, key, time.Time{}); err != nil {
 			return nil, err
 		}
 	case schema == nil:
 		return nil, s.lookupsErr
 	default: // use the expired one, so that unknown IDs do not keep known ones from being decoded
 	}
+	if err := s.checkUsable(schema); err != nil {
+		return nil, err
+	}
+	return schema, nil
+}
+
+func (s *Subject) checkUsable(schema *loaded) error {
 	// Another user may have loaded it, or this one before a permission was revoked.
 	for _, subject := range schema.references {
 		if err := s.Authorize(subject); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return schema, schema.err
+	return schema.err
 }
 
-// loadThroughCache makes one lookup, and counts it toward the limits.
-func (s *Subject) loadThroughCache(ctx context.Context, key cacheKey) (*loaded, error) {
+// loadThroughCache makes one lookup, and counts it toward the limits. after is as in Cache.get.
+func (s *Subject) loadThroughCache(ctx context.Context, key cacheKey, after time.Time) (*loaded, error) {
 	start := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, MaxWait)
 	defer cancel()
-	schema, err := s.Cache.get(ctx, key, func(ctx context.Context, expired *loaded) (*loaded, error) {
+	schema, err := s.Cache.get(ctx, key, after, func(ctx context.Context, expired *loaded) (*loaded, error) {
 		return s.load(ctx, key, expired)
 	})
 	s.lookups++

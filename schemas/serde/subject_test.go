@@ -134,6 +134,46 @@ func TestExpiredSchemaIsParsedAgainOnlyIfItHasChanged(t *testing.T) {
 	})
 }
 
+func TestValueForANewVersionDoesNotWaitForTheCacheToExpire(t *testing.T) {
+	testSubject(t, func(t *testing.T, f *fixture) {
+		encode := func(version int, json string) error {
+			_, err := f.subject().Encode(t.Context(), version, []byte(json), "")
+			return err
+		}
+		expect := func(version int, json string, matches bool, requests int32) {
+			t.Helper()
+			if err := encode(version, json); (err == nil) != matches || f.requests.Swap(0) != requests {
+				t.Errorf("version %d, %s: got %v, or not %d requests", version, json, err, requests)
+			}
+		}
+		expect(Latest, `"text"`, false, 1)
+		expect(1, "1", true, 1)
+		expect(Latest, `"text"`, false, 1)
+		f.schema = `"string"`
+		expect(Latest, "1", true, 0)
+		expect(1, `"text"`, false, 0)
+		expect(Latest, `"text"`, true, 1)
+		expect(Latest, `"text"`, true, 0)
+	})
+}
+
+func TestMismatchDoesNotDelayOthersWhileTheRegistryIsDown(t *testing.T) {
+	testSubject(t, func(t *testing.T, f *fixture) {
+		f.expectEncode(nil, 0)
+		f.fail = hang
+		result := make(chan error)
+		go func() {
+			_, err := f.subject().Encode(t.Context(), Latest, []byte(`"text"`), "")
+			result <- err
+		}()
+		synctest.Wait()
+		f.expectEncode(nil, 0)
+		if err := <-result; err == nil || !strings.Contains(err.Error(), "does not match version 1") {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
 func TestExpiredSchemaIsUsedOnlyWhileTheRegistryDoesNotRespond(t *testing.T) {
 	testSubject(t, func(t *testing.T, f *fixture) {
 		f.fail = hang
