@@ -40,7 +40,8 @@ func NewRecordID(id string, key, value []byte) RecordID { return log.NewRecordID
 
 // ErrIDReused rejects a record whose key and ID belong to a stored record with another value.
 var ErrIDReused = errcode.New(errcode.IDReused,
-	"broker: a record with this key and ID was stored with another value: give each record its own ID")
+	"broker: a record with this key and ID is already stored with another value: "+
+		"if this is a retry, do not send it again; otherwise give it its own ID")
 
 // ErrIDNotFound is the outcome of a new record in a Publication with FindOnly.
 var ErrIDNotFound = errcode.New(errcode.InvalidRecord, "broker: no record with this key and ID is stored")

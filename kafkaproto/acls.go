@@ -17,7 +17,7 @@ import (
 //	2  flexible
 //	3  the resource type of users (delegation tokens)
 //
-// Each ACL is one RBAC policy of the caller's tenant; see docs/guides/kafka-security.md. Anonymous connections are not
+// Each ACL is one RBAC policy of the caller's tenant; see docs/reference/security.md. Anonymous connections are not
 // subject to policies, so they get SECURITY_DISABLED, as from Kafka without an authorizer.
 
 var (

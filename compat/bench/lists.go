@@ -201,7 +201,7 @@ func listenUntilDone(ctx context.Context) (net.Listener, error) {
 	return listener, err
 }
 
-// serveSlowLink forwards connections to target until listener is closed, and delays the data toward it by listRoundTrip.
+// serveSlowLink forwards connections to target until listener is closed. It delays the data toward it by listRoundTrip.
 func serveSlowLink(listener net.Listener, target string) {
 	for {
 		near, err := listener.Accept()
