@@ -30,7 +30,7 @@ paths:
           in: query
           description: >-
             Encodes the body, which is JSON of up to 64 KiB, with this version of the subject TOPIC-value. It requires the
-            permission schema.read on that subject and its references. latest can be ten seconds old.
+            permission schema.read on that subject and its references. latest can be ten seconds old, unless the body would not match it.
           schema: {type: string, pattern: "^(latest|[1-9][0-9]*)$"}
         - name: message
           in: query
@@ -459,6 +459,12 @@ paths:
       description: >-
         Each tick writes the value and the headers to partition 0, with the name as its key, and its due time in Unix
         milliseconds in the header felix-tick. Set at, every_ms, both, or cron. The value and the headers have at most 16 KiB.
+      parameters:
+        - name: schema
+          in: query
+          description: Encodes value_json once, with this version of the subject TOPIC-value, as in a write.
+          schema: {type: string, pattern: "^(latest|[1-9][0-9]*)$"}
+        - {name: message, in: query, description: The Protobuf message for schema., schema: {type: string, minLength: 1}}
       requestBody:
         required: true
         content:
@@ -473,6 +479,7 @@ paths:
                 time_zone: {type: string, description: The IANA time zone of cron. The default is UTC.}
                 value: {type: string}
                 value_base64: {type: string, format: byte}
+                value_json: {description: The value for schema to encode.}
                 headers: {$ref: "#/components/schemas/Record/properties/headers"}
             example: {cron: 30 2 * * *, time_zone: Europe/Berlin, value: close-day}
       responses:

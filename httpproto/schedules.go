@@ -23,7 +23,8 @@ type givenSchedule struct {
 	Cron       string
 	TimeZone   string `json:"time_zone"`
 	Value      *string
-	ValueBytes []byte `json:"value_base64"`
+	ValueBytes []byte          `json:"value_base64"`
+	ValueJSON  json.RawMessage `json:"value_json"`
 	Headers    json.RawMessage
 }
 
@@ -71,6 +72,9 @@ func putSchedule(c *call) (response, error) {
 	}
 	op := operation{Kind: opPutSchedule, Schedule: d}
 	op.Namespace, op.Name = ids.ParseStreamName(c.r.PathValue("topic"))
+	if err := c.encodeTick(&op, d, given.ValueJSON); err != nil {
+		return response{}, err
+	}
 	if c.s.opts.Broker.Image().Topic(c.client.Tenant, op.Namespace, op.Name) == nil {
 		err = d.Validate(c.s.opts.ClusterNow().UnixMilli()) // an invalid request must not leave a topic behind
 	}

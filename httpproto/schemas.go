@@ -12,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/groups/schedule"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/httpserver"
 	"github.com/felixlog/felix/internal/ids"
@@ -95,6 +96,24 @@ func (c *call) encodeBody(op *operation, r *newRecord) error {
 	}
 	if len(r.value) > len(body) { // the schema has added defaults
 		return c.reserve(len(r.value))
+	}
+	return nil
+}
+
+// encodeTick sets the value of d to the encoding of json, if the request names a schema.
+func (c *call) encodeTick(op *operation, d *schedule.Definition, json []byte) error {
+	version, err := c.schemaVersion(&newRecord{headers: d.Headers})
+	switch {
+	case err != nil, version == 0 && json == nil:
+		return err
+	case version == 0, json == nil, d.Value != nil:
+		return invalidf("to encode the value, give ?schema and value_json, and neither value nor value_base64")
+	}
+	if err := c.openSubject(op); err != nil {
+		return err
+	}
+	if d.Value, err = c.subject.Encode(c.ctx, version, json, c.query.Get("message")); err != nil {
+		return conversionError(err)
 	}
 	return nil
 }

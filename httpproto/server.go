@@ -168,7 +168,7 @@ func endpoints() []endpoint {
 		{http.MethodPost, group + "/reject", "reject", nil, finishJobs(opReject)},
 		{http.MethodGet, topic + "/schedules", "list_schedules", []string{"from", "limit"}, listSchedules},
 		{http.MethodGet, topic + "/schedules/{name}", "get_schedule", nil, getSchedule},
-		{http.MethodPut, topic + "/schedules/{name}", "put_schedule", nil, putSchedule},
+		{http.MethodPut, topic + "/schedules/{name}", "put_schedule", []string{"schema", "message"}, putSchedule},
 		{http.MethodDelete, topic + "/schedules/{name}", "delete_schedule", nil, deleteSchedule},
 		{http.MethodGet, key, "get_key", nil, getKey},
 		{http.MethodPut, key, "put_key", []string{"ttl_ms"}, putKey},

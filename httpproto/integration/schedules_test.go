@@ -247,3 +247,20 @@ func TestScheduleObeysTheTopicsSchemaValidation(t *testing.T) {
 		}
 	})
 }
+
+func TestScheduleEncodesItsValueWithTheTopicsSchema(t *testing.T) {
+	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
+		const put, sale = "PUT /topics/jobs/schedules/a", `"value_json":` + tea
+		body := func(fields string) string { return `{"every_ms":10000,` + fields + `}` }
+		via := c.via[0]
+		via.Expect(404, "register it", put+"?schema=latest", body(sale))
+		c.register("jobs-value", "AVRO", saleV1)
+		via.Expect(400, "value_json", put, body(sale))
+		via.Expect(400, "value_json", put+"?schema=latest", body(`"cron":""`))
+		via.Expect(400, "value_json", put+"?schema=latest", body(sale+`,"value":""`))
+		via.Expect(400, "item", put+"?schema=latest", body(`"value_json":{"item":7}`))
+		via.Expect(404, "does not exist", "GET /topics/jobs/partitions", "")
+		via.Expect(200, "", put+"?schema=latest", body(sale))
+		via.Expect(200, `"schema_id":1,`+sale, readJSON+"&wait_ms=20000", "")
+	})
+}

@@ -115,3 +115,16 @@ func TestDeletionsNameTheSchedulesThatTheyLose(t *testing.T) {
 	run(cli.ExitUsage, "usage release default "+user+" --force", "2 schedules (billing/a, billing/b)")
 	run(cli.ExitOK, "topic delete billing --yes")
 }
+
+func TestScheduleEncodesItsValueWithASchema(t *testing.T) {
+	run := runner(t, newServer(t).configFlag())
+	run(cli.ExitOK, "schema register orders-value "+schemaFile(t, "s.avsc", itemSchema))
+	run(cli.ExitOK, "topic create orders -c confluent.value.schema.validation=true")
+	set := "schedule set orders once --at " + time.Now().UTC().Format(time.RFC3339)
+	run(cli.ExitRejected, set+` {"n":1}`, "the value has no schema ID")
+	run(cli.ExitUsage, set+" --schema orders-value", "cannot encode")
+	run(cli.ExitUsage, set+` {"n":"x"} --schema orders-value`, "cannot encode")
+	run(cli.ExitRejected, set+` {"n":1}`+strings.Repeat("x", 16<<10)+" --schema orders-value", "16 KiB")
+	run(cli.ExitOK, set+` {"n":1} --schema orders-value`)
+	run(cli.ExitOK, "consume orders --count 1", `{"n":1}`)
+}

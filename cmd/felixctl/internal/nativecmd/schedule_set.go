@@ -28,6 +28,7 @@ type scheduleFlags struct {
 	client.Schedule
 	at      string
 	headers []string
+	schema  recordio.FieldEncoder
 }
 
 func (a *app) scheduleSetCommand() *cobra.Command {
@@ -36,7 +37,7 @@ func (a *app) scheduleSetCommand() *cobra.Command {
 		Use: "set TOPIC NAME [VALUE]", Short: "Create or replace a schedule",
 		Long: `Write VALUE to partition 0 of a topic once, at an interval or by a cron expression. Each such record is a tick.
 Its key is NAME, and its header felix-tick has the due time in Unix milliseconds. A VALUE of - means all of
-standard input.
+standard input. With --schema, it is encoded once, so the ticks keep that version of the schema.
 
 The command replaces the whole schedule, including its value and headers. If the timing is unchanged, so is the
 next tick, so the command is safe to repeat. You become the schedule's author, and it pauses if you lose the
@@ -52,6 +53,7 @@ permission to publish.`,
 	fl.StringVar(&f.Cron, "cron", "", "`expression` with the fields minute, hour, day of month, month and day of week")
 	fl.StringVar(&f.TimeZone, "time-zone", "", "IANA `name` of the zone for --cron, such as Europe/Berlin (default UTC)")
 	fl.StringArrayVarP(&f.headers, "header", "H", nil, "add a `name=value` header to every tick (repeatable)")
+	f.schema.Register(fl, "schema", "value")
 	set := a.openSchedules(func(ctx context.Context, t scheduleTarget, _ []string) error {
 		s, err := t.SetSchedule(ctx, t.stream, f.Schedule)
 		if e, ok := errors.AsType[*client.Error](err); ok && !errors.Is(err, client.ErrOutcomeUnknown) {
@@ -77,6 +79,9 @@ permission to publish.`,
 			return err
 		}
 		if err := f.parseRecord(args[1:], a.Proc.In); err != nil {
+			return err
+		}
+		if err := f.encodeValue(a.App, cmd); err != nil {
 			return err
 		}
 		return set(cmd, args)
@@ -126,6 +131,15 @@ func (f *scheduleFlags) parseRecord(args []string, in io.Reader) error {
 		}
 	}
 	return nil
+}
+
+func (f *scheduleFlags) encodeValue(a *cli.App, cmd *cobra.Command) (err error) {
+	// Longer input may have been cut off, and the rest must not be encoded as if it were whole.
+	if err := f.schema.Load(cmd.Context(), a, cmd); err != nil || len(f.Value) > maxScheduleValueBytes {
+		return err
+	}
+	f.Value, err = f.schema.Encode(f.Value)
+	return err
 }
 
 var scheduleFlagsByField = map[string]string{

@@ -45,7 +45,7 @@ type inputFlags struct {
 	key, keyDelim, file, format string
 	whole, null                 bool
 	hasKey                      bool // --key was given, even as ""
-	keySchema, valueSchema      fieldEncoder
+	keySchema, valueSchema      FieldEncoder
 }
 
 func (f *inputFlags) register(fl *pflag.FlagSet) {
@@ -55,8 +55,8 @@ func (f *inputFlags) register(fl *pflag.FlagSet) {
 	fl.StringVar(&f.format, "format", "raw", "format of each line: raw (the value), or json as consume prints it")
 	fl.BoolVar(&f.whole, "whole", false, "send the entire input, byte for byte, as one record")
 	fl.BoolVar(&f.null, "null", false, "write a null value (a tombstone in a compacted topic); requires --key")
-	f.valueSchema.register(fl, "schema", "value")
-	f.keySchema.register(fl, "key-schema", "key")
+	f.valueSchema.Register(fl, "schema", "value")
+	f.keySchema.Register(fl, "key-schema", "key")
 }
 
 func (f *inputFlags) isJSON() bool { return f.format == cli.OutputJSON }
@@ -213,10 +213,10 @@ func (f *inputFlags) parseRecord(text []byte) (r *kgo.Record, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.Key, err = f.keySchema.encode(r.Key); err != nil {
+	if r.Key, err = f.keySchema.Encode(r.Key); err != nil {
 		return nil, err
 	}
-	if r.Value, err = f.valueSchema.encode(r.Value); err != nil {
+	if r.Value, err = f.valueSchema.Encode(r.Value); err != nil {
 		return nil, err
 	}
 	return r, nil

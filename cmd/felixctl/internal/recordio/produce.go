@@ -158,8 +158,8 @@ func (a *Commands) produce(cmd *cobra.Command, f *ProduceFlags, args []string) (
 	if w.headers, err = ParseHeaders(f.headers); err != nil {
 		return err
 	}
-	for _, e := range []*fieldEncoder{&f.input.keySchema, &f.input.valueSchema} {
-		if err := e.load(cmd.Context(), a.App, cmd); err != nil {
+	for _, e := range []*FieldEncoder{&f.input.keySchema, &f.input.valueSchema} {
+		if err := e.Load(cmd.Context(), a.App, cmd); err != nil {
 			return err
 		}
 	}

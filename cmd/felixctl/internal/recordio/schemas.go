@@ -122,22 +122,23 @@ func (d *Decoder) decodeField(r *kgo.Record, data []byte, headerName string) ([]
 	return data, s
 }
 
-// fieldEncoder encodes keys or values with the schema that its flags select.
-type fieldEncoder struct {
+// FieldEncoder encodes keys or values with the schema that its flags select.
+type FieldEncoder struct {
 	flag, subject, message string
 	version                int
 	encoder                *serde.Encoder // nil without a subject
 }
 
-func (e *fieldEncoder) register(fl *pflag.FlagSet, flag, field string) {
+// Register adds flag, and those for its version and its message. field names the data in their help.
+func (e *FieldEncoder) Register(fl *pflag.FlagSet, flag, field string) {
 	e.flag = flag
 	fl.StringVar(&e.subject, flag, "", "read each "+field+" as JSON and encode it with the schema of this `subject`")
 	fl.IntVar(&e.version, flag+"-version", -1, "version of --"+flag+"; -1 is the latest")
 	fl.StringVar(&e.message, flag+"-message", "", "`name` of the Protobuf message in --"+flag+"; defaults to the first")
 }
 
-// load fetches the schema.
-func (e *fieldEncoder) load(ctx context.Context, a *cli.App, cmd *cobra.Command) error {
+// Load fetches the schema, if the flags name one. It must precede Encode.
+func (e *FieldEncoder) Load(ctx context.Context, a *cli.App, cmd *cobra.Command) error {
 	if e.subject == "" {
 		if cmd.Flags().Changed(e.flag) || e.version != -1 || e.message != "" {
 			return cli.UsageErrorf("--%s must name a subject", e.flag)
@@ -153,8 +154,8 @@ func (e *fieldEncoder) load(ctx context.Context, a *cli.App, cmd *cobra.Command)
 	return cli.WithOp("--"+e.flag, cli.RegistryError(err))
 }
 
-// encode leaves null data unchanged, so that a tombstone stays one.
-func (e *fieldEncoder) encode(data []byte) ([]byte, error) {
+// Encode converts JSON by the schema, if there is one. It leaves null data unchanged, so that a tombstone stays one.
+func (e *FieldEncoder) Encode(data []byte) ([]byte, error) {
 	if e.encoder == nil || data == nil {
 		return data, nil
 	}
