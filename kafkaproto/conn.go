@@ -76,7 +76,7 @@ type conn struct {
 	holdAfter     time.Time           // requests do not wait for a shard before this time
 	failedFirst   map[uint64]struct{} // see recordFirstBatch
 	deferred      deferredBatches
-	waiter        mirrorWaiter
+	waiters       []mirrorWaiter // see waiterOf
 
 	tenant        atomic.Pointer[tenantRef] // nil before authentication
 	closed        atomic.Bool

@@ -3,10 +3,7 @@ package kafkaproto
 import (
 	"cmp"
 	"errors"
-	"hash/maphash"
-	"net/netip"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -100,7 +97,7 @@ type offsetFetcher struct {
 
 	requireStable bool
 	unstable      map[groups.TopicPartition]bool // of the current group
-	waiting       bool                           // the result tells the client to wait for a mirror
+	waiter        *mirrorWaiter                  // likewise
 	waitingSince  time.Time                      // when the newest of the request's waits for a mirror began
 }
 
@@ -108,8 +105,7 @@ type offsetFetcher struct {
 func (f *offsetFetcher) fetchGroups(queries []offsetQuery) []kmsg.OffsetFetchResponseGroup {
 	out := make([]kmsg.OffsetFetchResponseGroup, len(queries))
 	for began, failure, first := time.Now(), f.c.failure, true; ; f.image, first = f.c.image(), false {
-		f.waiting, f.waitingSince = false, time.Time{}
-		f.c.failure = failure // only the last attempt counts for the metrics
+		f.waitingSince, f.c.failure = time.Time{}, failure // only the last attempt counts for the metrics
 		for i := range queries {
 			// A complete list of offsets holds memory, which a repetition would reserve again.
 			if first || !queries[i].all || out[i].ErrorCode != 0 {
@@ -118,7 +114,6 @@ func (f *offsetFetcher) fetchGroups(queries []offsetQuery) []kmsg.OffsetFetchRes
 		}
 		waited := max(time.Since(began), time.Since(f.waitingSince))
 		if waited >= maxCopyDelay || await.Sleep(f.c.context(), copyPollInterval) != nil {
-			f.c.conn.waiter.waiting = f.waiting
 			return out
 		}
 	}
@@ -161,6 +156,10 @@ func (f *offsetFetcher) fetchGroup(want *offsetQuery) kmsg.OffsetFetchResponseGr
 	fromMember := want.member != "" || want.epoch > 0
 	if err == nil && fromMember {
 		err = f.c.srv.opts.Groups.CheckMemberEpoch(key, want.member, want.epoch)
+	}
+	if err == nil {
+		f.waiter = f.c.waiterOf(key)
+		f.waiter.waiting = false // until await finds a topic that is not ready
 	}
 	switch {
 	case err != nil:
@@ -260,26 +259,11 @@ func (f *offsetFetcher) fetchPartitions(
 func (f *offsetFetcher) admit(
 	key groups.Key, t *metadata.Topic, requested *kmsg.OffsetFetchRequestGroupTopic,
 ) (topicErr, groupErr error) {
-	err := f.await(key, f.client(key), t, requested.Topic, requested.Partitions)
+	err := f.await(key, f.waiter.name(), t, requested.Topic, requested.Partitions)
 	if _, waits := errors.AsType[*groups.WaitError](err); waits && f.requireStable {
 		return errcode.New(errcode.UnstableOffsetCommit, err.Error()), nil
 	}
 	return nil, err
-}
-
-// client identifies the sender across its retries.
-func (f *offsetFetcher) client(key groups.Key) string {
-	type sender struct {
-		group    groups.Key
-		clientID string
-		addr     netip.Addr
-	}
-	conn := f.c.conn
-	client := maphash.Comparable(waiterSeed, sender{key, string(f.c.clientID), conn.addr})
-	if conn.waiter.client != client {
-		conn.waiter = f.c.srv.abandoned.resume(client, conn.in.memory.Conn)
-	}
-	return strconv.FormatUint(conn.waiter.conn, 10)
 }
 
 // await returns a *groups.WaitError while the client must wait for partitions of t, or of the missing topic name.
@@ -301,7 +285,7 @@ func (f *offsetFetcher) await(
 		err = f.c.srv.opts.Groups.AdmitFetch(key, t, partitions, client)
 	}
 	if wait, waits := errors.AsType[*groups.WaitError](err); waits {
-		f.waiting = true
+		f.waiter.waiting = true
 		if wait.Since.After(f.waitingSince) {
 			f.waitingSince = wait.Since
 		}
@@ -325,7 +309,7 @@ func (f *offsetFetcher) admitAll(key groups.Key) (waitErr error) {
 		partitions[list[i].Topic] = append(partitions[list[i].Topic], list[i].Partition)
 	}
 	// Monitors send this request. Their admission must not let a consumer on the same connection start later.
-	client := f.client(key) + "/all"
+	client := f.waiter.name() + "/all"
 	for id, requested := range partitions {
 		if t := f.image.TopicByID(id); t != nil && t.Mirror != nil && f.nameOf(id) != "" {
 			// The loop continues after an error, so that the client waits for all its topics at once.

@@ -263,6 +263,12 @@ func TestConsumersWithOneClientIDWaitSeparatelyForAMirrorUnlessOneReconnects(t *
 		fetch("its next request", first, "g", errcode.OK)
 		disconnect(first)
 		fetch("its successor", h.pipe(), "g", errcode.CoordinatorLoading)
+
+		for _, want := range []errcode.Kind{errcode.CoordinatorLoading, errcode.OK} {
+			monitor := fetch("a monitor's first group", h.pipe(), "x", want)
+			disconnect(fetch("its second group", monitor, "y", want))
+			time.Sleep(wait)
+		}
 	})
 }
 

@@ -2,12 +2,20 @@ package kafkaproto
 
 import (
 	"hash/maphash"
+	"net/netip"
 	"slices"
+	"strconv"
 	"sync"
+
+	"github.com/felixlog/felix/groups"
 )
 
-// maxAbandonedWaits limits an abandonedWaits. A client whose entry is evicted starts its wait again.
-const maxAbandonedWaits = 4096
+// These limit the waiters of closed connections, and those of an open one. A client whose waiter is dropped starts its
+// wait again after it reconnects.
+const (
+	maxAbandonedWaits = 4096
+	maxWaitersPerConn = 256
+)
 
 var waiterSeed = maphash.MakeSeed()
 
@@ -18,6 +26,30 @@ type mirrorWaiter struct {
 	client  uint64 // a hash of the group, the client ID and the address
 	conn    uint64 // the ID of the connection on which the wait began
 	waiting bool   // the latest response has told the client to wait
+}
+
+func (w *mirrorWaiter) name() string { return strconv.FormatUint(w.conn, 10) }
+
+// waiterOf returns the connection's waiter for a group. It is valid until the next call.
+func (c *call) waiterOf(group groups.Key) *mirrorWaiter {
+	type sender struct {
+		group    groups.Key
+		clientID string
+		addr     netip.Addr
+	}
+	conn := c.conn
+	client := maphash.Comparable(waiterSeed, sender{group, string(c.clientID), conn.addr})
+	if i := slices.IndexFunc(conn.waiters, func(w mirrorWaiter) bool { return w.client == client }); i >= 0 {
+		return &conn.waiters[i]
+	}
+	// A waiter that began here and has its offsets is the same as a new one.
+	id := conn.in.memory.Conn
+	conn.waiters = slices.DeleteFunc(conn.waiters, func(w mirrorWaiter) bool { return !w.waiting && w.conn == id })
+	if len(conn.waiters) == maxWaitersPerConn {
+		conn.waiters = slices.Delete(conn.waiters, 0, 1)
+	}
+	conn.waiters = append(conn.waiters, c.srv.abandoned.resume(client, id))
+	return &conn.waiters[len(conn.waiters)-1]
 }
 
 // abandonedWaits holds the waiters whose connections have closed during a wait, oldest first. Some clients reconnect

@@ -245,7 +245,9 @@ func (s *Server) startConn(c *conn) rejectReason {
 // removeConn unregisters a closed connection.
 func (s *Server) removeConn(c *conn) {
 	s.shares.closeConn(c)
-	s.abandoned.add(c.waiter)
+	for _, w := range c.waiters {
+		s.abandoned.add(w)
+	}
 	s.mu.Lock()
 	s.conns.Remove(&c.node)
 	c.limit.Release()
