@@ -79,3 +79,33 @@ func TestHTTPRequestsFailOnlyWithoutProgress(t *testing.T) {
 		}
 	}
 }
+
+func TestRegistryThatIsStillCheckingHasNotStalled(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		ln, err := memnet.Of(t).Listen(t.Context(), "tcp", "127.0.0.1:8081")
+		if err != nil {
+			t.Fatal(err)
+		}
+		done := time.Now().Add(20 * time.Second)
+		respond := func(w http.ResponseWriter, r *http.Request) {
+			if await.Sleep(r.Context(), 8*time.Second) == nil && time.Now().Before(done) {
+				w.WriteHeader(http.StatusTooManyRequests)
+			}
+			_, _ = w.Write([]byte("[]"))
+		}
+		server := &http.Server{Handler: http.HandlerFunc(respond), ReadHeaderTimeout: time.Minute}
+		go func() { _ = server.Serve(ln) }()
+		defer func() { _ = server.Close() }()
+		var stderr strings.Builder
+		a := &App{Settings: Settings{Timeout: 10 * time.Second}}
+		a.Proc.Err = &stderr
+		r, err := a.NewRegistry("http://127.0.0.1:8081", nil, func(*http.Request) error { return nil })
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Close()
+		if _, err := r.Subjects(memnet.Context(t)); err != nil || !strings.Contains(stderr.String(), "still busy after 16s") {
+			t.Errorf("got %v and the output %q", err, &stderr)
+		}
+	})
+}

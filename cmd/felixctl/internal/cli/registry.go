@@ -118,7 +118,8 @@ func (a *App) NewRegistry(list string, conf *tls.Config, authenticate func(*http
 		TLSClientConfig: conf, TLSHandshakeTimeout: timeout,
 	}}
 	r.http = &http.Client{
-		Transport: stallLimiter{busyRetrier{r.transport}, a.Timeout},
+		// Each attempt has its own timeout, because a long compatibility check continues after each 429.
+		Transport: busyRetrier{stallLimiter{r.transport, a.Timeout}, a.Infof},
 		// Do not follow redirects, which could leak the credential to another server.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
@@ -189,16 +190,22 @@ func (b limitedBody) Close() error {
 }
 
 // busyRetrier repeats a request that gets the status 429, with exponential backoff.
-type busyRetrier struct{ next http.RoundTripper }
+type busyRetrier struct {
+	next  http.RoundTripper
+	infof func(format string, args ...any)
+}
 
 // RoundTrip implements http.RoundTripper.
 func (b busyRetrier) RoundTrip(req *http.Request) (*http.Response, error) {
-	for delay := 100 * time.Millisecond; ; delay *= 2 {
+	for start, delay := time.Now(), 100*time.Millisecond; ; delay *= 2 {
 		resp, err := b.next.RoundTrip(req)
 		if err != nil || resp.StatusCode != http.StatusTooManyRequests || delay > 4*time.Second {
 			return resp, err
 		}
 		_ = resp.Body.Close()
+		if waited := time.Since(start); waited >= 2*time.Second {
+			b.infof("the schema registry is still busy after %s", waited.Round(time.Second))
+		}
 		select {
 		case <-req.Context().Done():
 			return nil, context.Cause(req.Context())
