@@ -194,7 +194,7 @@ func (a *app) userRemoveCommand() *cobra.Command {
 		path: func(c *cli.ControlClient, name string) string { return a.targetPath(c, "users", name) },
 	}
 	r.describe = func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {
-		const contents = "and its access rules (its schedules keep ticking, unless they are paused)"
+		const contents = "and its access rules (its schedules keep ticking, unless they are paused or their topic is offline)"
 		return contents, c.Do(ctx, http.MethodGet, r.path(c, name), nil, nil)
 	}
 	return &cobra.Command{
