@@ -89,6 +89,22 @@ func TestPollReadsAPartitionThatTheQueueHasNotUsed(t *testing.T) {
 	expectPoll(t, run, 5, "1:0", "1:1")
 }
 
+func TestPollKeepsItsIdlePartitionsInUse(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		s := newServer(t)
+		run := runner(t, s.configFlag())
+		s.CreateStream("jobs", 2)
+		run(cli.ExitOK, "produce jobs a --partition 1")
+		worker := workerRunner(t, s)
+		expectPoll(t, worker, 5, "1:0")
+		worker(cli.ExitOK, "queue ack jobs g 1:0")
+		time.Sleep(2 * time.Minute)
+		expectPoll(t, worker, 5)
+		run(cli.ExitOK, "usage release default worker --yes", "polled recently")
+		expectPoll(t, worker, 5)
+	})
+}
+
 func TestPollNeedsNoPermissionToDescribeTheGroup(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
@@ -170,18 +186,17 @@ func TestCommandsDoNotWaitForEachDistantJobOrSchedule(t *testing.T) {
 		s := newServer(t)
 		run := runner(t, s.configFlag())
 		s.CreateStream("jobs", 1)
-		run(cli.ExitOK, fmt.Sprint("produce jobs a --count ", 3*n))
+		run(cli.ExitOK, fmt.Sprint("produce jobs a --count ", 2*n))
 		run(cli.ExitOK, fmt.Sprint("queue poll jobs g --visibility 1h --count ", 2*n))
 		for i := range n {
 			run(cli.ExitOK, fmt.Sprintf("schedule set jobs s%d --every 24h", i))
 		}
 		within := distantRunner(t, run)
-		first, second, third := numbered("0:%d", 0, n), numbered("0:%d", n, 2*n), numbered("0:%d", 2*n, 3*n)
+		first, second := numbered("0:%d", 0, n), numbered("0:%d", n, 2*n)
 		within(n/2, "queue jobs jobs g"+first, "0:63")
 		within(n/2, "queue ack jobs g"+first, "acknowledged 64 jobs")
 		within(n/2, "queue reject jobs g"+second, "rejected 64 jobs")
 		within(n/2, "queue discard jobs g"+second, "discarded 64 jobs")
-		within(n/2, "queue cancel jobs g"+third, "0:191  cancelled")
 		within(n/2, "schedule rm jobs"+numbered("s%d", 0, n), "s63")
 	})
 }

@@ -3,6 +3,8 @@ package nativecmd
 import (
 	"sync"
 	"sync/atomic"
+
+	"github.com/felixlog/felix/client"
 )
 
 const (
@@ -36,4 +38,22 @@ func callEach(n, limit int, f func(i int) (proceed bool)) (called int) {
 		}
 	}
 	return n
+}
+
+// callInShardOrder calls f with the index of each job. Only calls for different shards overlap.
+func callInShardOrder(jobs []client.Job, f func(i int)) {
+	var shards []uint32
+	indexes := map[uint32][]int{}
+	for i, j := range jobs {
+		if indexes[j.Shard] == nil {
+			shards = append(shards, j.Shard)
+		}
+		indexes[j.Shard] = append(indexes[j.Shard], i)
+	}
+	callEach(len(shards), concurrentRequests, func(n int) bool {
+		for _, i := range indexes[shards[n]] {
+			f(i)
+		}
+		return true
+	})
 }

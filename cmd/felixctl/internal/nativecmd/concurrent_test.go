@@ -1,10 +1,13 @@
 package nativecmd
 
 import (
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/felixlog/felix/client"
 )
 
 func TestCallEachLimitsItsCallsAndStopsAfterAFailure(t *testing.T) {
@@ -33,4 +36,18 @@ func TestCallEachLimitsItsCallsAndStopsAfterAFailure(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestOnlyTheJobsOfDifferentShardsOverlap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		jobs := []client.Job{{Shard: 7}, {Shard: 1}, {Shard: 2}, {Shard: 1}, {Shard: 2}, {Shard: 1}}
+		began, starts := time.Now(), make([]time.Duration, len(jobs))
+		callInShardOrder(jobs, func(i int) {
+			starts[i] = time.Since(began) / time.Second
+			time.Sleep(time.Second)
+		})
+		if want := []time.Duration{0, 1, 1, 2, 2, 3}; !slices.Equal(starts, want) {
+			t.Errorf("the calls began after %d seconds, want %d", starts, want)
+		}
+	})
 }

@@ -171,7 +171,8 @@ func (a *app) queueCancelCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "cancel TOPIC GROUP PARTITION:OFFSET...", Short: "Cancel jobs that are not running", Args: cli.MinArgs(3),
 		Long: `Finish jobs in one queue without running them, and print each outcome: cancelled, running, finished or failed.
-A running job is left alone, and makes the exit status 4. A failure does not stop the other jobs.`,
+A running job is left alone, and makes the exit status 4. A failure does not stop the other jobs. Those of
+a partition are cancelled in the given order, so in an ordered queue, name the last job of a key first.`,
 		Example: "  felixctl queue cancel emails senders 0:42 1:7",
 	}
 	cmd.Flags().Int64Var(&timestampMs, "timestamp", 0, "fail unless the job's record has this time in Unix `milliseconds`")
@@ -187,10 +188,8 @@ A running job is left alone, and makes the exit status 4. A failure does not sto
 			}
 		}
 		outcomes, errs := make([]client.CancelOutcome, len(jobs)), make([]error, len(jobs))
-		callEach(len(jobs), concurrentRequests, func(i int) bool {
-			outcomes[i], errs[i] = cancel(ctx, jobs[i].Shard, jobs[i].Offset)
-			return true
-		})
+		// In an ordered queue, cancelling a job lets the next one of its key start, so the order of the arguments matters.
+		callInShardOrder(jobs, func(i int) { outcomes[i], errs[i] = cancel(ctx, jobs[i].Shard, jobs[i].Offset) })
 		var failed, running error
 		view, rows := make([]CancelRow, len(jobs)), make([][]string, len(jobs))
 		for i, job := range jobs {

@@ -139,8 +139,9 @@ func (p *poller) plan(ctx context.Context, shard uint32) (shardPoll, error) {
 	}
 	// Blocked jobs count, because a poll releases them once the order has been turned off.
 	jobs := max(info.Lag-info.InFlight-info.Waiting, 0)
-	if info.Uncopied > 0 {
-		jobs = max(jobs, 1) // the dead-letter topic of a Kafka group applies only after a poll
+	if jobs == 0 {
+		// Like a poll, this marks the queue as in use, so that a release of its owner's memory does not delete it here.
+		return shardPoll{shard, 0}, p.q.Join(ctx, shard)
 	}
 	return shardPoll{shard, int(min(jobs, math.MaxInt))}, nil
 }
