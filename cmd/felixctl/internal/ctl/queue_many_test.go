@@ -105,6 +105,20 @@ func TestPollKeepsItsIdlePartitionsInUse(t *testing.T) {
 	})
 }
 
+func TestPollLeavesThePartitionsAfterItsLastJobAlone(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		s := newServer(t)
+		run := runner(t, s.configFlag())
+		s.CreateStream("jobs", 4)
+		worker := workerRunner(t, s)
+		expectPoll(t, worker, 1)
+		run(cli.ExitOK, "produce jobs a --partition 1")
+		time.Sleep(2 * time.Minute)
+		expectPoll(t, worker, 1, "1:0")
+		run(cli.ExitUsage, "usage release default worker", "delete 2 queue group partitions")
+	})
+}
+
 func TestPollNeedsNoPermissionToDescribeTheGroup(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)

@@ -4,6 +4,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/felixlog/felix/client"
 )
 
@@ -42,18 +44,19 @@ func callEach(n, limit int, f func(i int) (proceed bool)) (called int) {
 
 // callInShardOrder calls f with the index of each job. Only calls for different shards overlap.
 func callInShardOrder(jobs []client.Job, f func(i int)) {
-	var shards []uint32
 	indexes := map[uint32][]int{}
 	for i, j := range jobs {
-		if indexes[j.Shard] == nil {
-			shards = append(shards, j.Shard)
-		}
 		indexes[j.Shard] = append(indexes[j.Shard], i)
 	}
-	callEach(len(shards), concurrentRequests, func(n int) bool {
-		for _, i := range indexes[shards[n]] {
-			f(i)
-		}
-		return true
-	})
+	var calls errgroup.Group
+	calls.SetLimit(concurrentRequests)
+	for _, ofShard := range indexes {
+		calls.Go(func() error {
+			for _, i := range ofShard {
+				f(i)
+			}
+			return nil
+		})
+	}
+	_ = calls.Wait() // no call fails
 }

@@ -46,7 +46,7 @@ func TestOnlyTheJobsOfDifferentShardsOverlap(t *testing.T) {
 			starts[i] = time.Since(began) / time.Second
 			time.Sleep(time.Second)
 		})
-		if want := []time.Duration{0, 1, 1, 2, 2, 3}; !slices.Equal(starts, want) {
+		if want := []time.Duration{0, 0, 0, 1, 1, 2}; !slices.Equal(starts, want) {
 			t.Errorf("the calls began after %d seconds, want %d", starts, want)
 		}
 	})

@@ -74,14 +74,14 @@ func listClaimedJob(list *cli.ListWriter, decoder *recordio.Decoder, j client.Jo
 		cli.EscapeUnprintable(strings.Join(headers, ",")), cli.EscapeUnprintable(string(rec.Value)))
 }
 
-// shardPoll is a poll of one shard for at most maxJobs.
+// shardPoll is a poll of one shard for at most maxJobs, which is 0 for a shard without jobs.
 type shardPoll struct {
 	shard   uint32
 	maxJobs int
 }
 
-// poller claims up to options.MaxJobs from the shards of a queue, starting with the first shard. It skips the shards
-// without jobs, and polls several at once if their limits together cannot exceed the number that is still wanted.
+// poller claims up to options.MaxJobs from the shards of a queue, starting with the first shard. It polls several
+// shards at once if their limits together cannot exceed the number that is still wanted.
 type poller struct {
 	q       *queueTarget
 	options client.PollOptions
@@ -98,9 +98,6 @@ func (p *poller) run(ctx context.Context) error {
 	for poll, err := range readShards(ctx, p.q, p.plan) {
 		if err != nil {
 			return cmp.Or(p.flush(ctx), err) // the earlier shards are available
-		}
-		if poll.maxJobs == 0 {
-			continue
 		}
 		// The pending polls may find fewer jobs than they have reserved, and this shard must then make up for that.
 		if poll.maxJobs > p.unreserved() {
@@ -119,8 +116,8 @@ func (p *poller) run(ctx context.Context) error {
 	return p.flush(ctx)
 }
 
-// plan returns a poll for all the jobs that a shard may have. Its maxJobs is 0 if the shard needs no poll, and
-// math.MaxInt if the number is unknown. plan claims nothing, and is safe for concurrent use.
+// plan returns a poll for all the jobs that a shard may have. Its maxJobs is math.MaxInt if the number is unknown.
+// plan changes nothing, because it runs ahead to shards that the command may not reach. It is safe for concurrent use.
 func (p *poller) plan(ctx context.Context, shard uint32) (shardPoll, error) {
 	unknown := shardPoll{shard, math.MaxInt}
 	// The first shard often has enough jobs, and then counting them would only add a round trip.
@@ -139,10 +136,6 @@ func (p *poller) plan(ctx context.Context, shard uint32) (shardPoll, error) {
 	}
 	// Blocked jobs count, because a poll releases them once the order has been turned off.
 	jobs := max(info.Lag-info.InFlight-info.Waiting, 0)
-	if jobs == 0 {
-		// Like a poll, this marks the queue as in use, so that a release of its owner's memory does not delete it here.
-		return shardPoll{shard, 0}, p.q.Join(ctx, shard)
-	}
 	return shardPoll{shard, int(min(jobs, math.MaxInt))}, nil
 }
 
@@ -156,6 +149,11 @@ func (p *poller) flush(ctx context.Context) (failed error) {
 	results, errs := make([][]client.Job, len(polls)), make([]error, len(polls))
 	var calls sync.WaitGroup
 	for i, poll := range polls {
+		if poll.maxJobs == 0 {
+			// Like any poll, this marks the queue as in use, so that a release of its owner's memory does not delete it here.
+			calls.Go(func() { errs[i] = p.q.Join(ctx, poll.shard) })
+			continue
+		}
 		o := p.options
 		o.MaxJobs = poll.maxJobs
 		calls.Go(func() { results[i], errs[i] = p.q.Poll(ctx, poll.shard, o) })
