@@ -157,6 +157,25 @@ func TestValueForANewVersionDoesNotWaitForTheCacheToExpire(t *testing.T) {
 	})
 }
 
+func TestNewVersionNeedsPermissionOnItsReferences(t *testing.T) {
+	testSubject(t, func(t *testing.T, f *fixture) {
+		f.expectEncode(nil, 0)
+		f.fail = func(w http.ResponseWriter, r *http.Request) {
+			if strings.HasPrefix(r.URL.Path, "/subjects/private/") {
+				_, _ = fmt.Fprint(w, `{"subject":"private","version":1,"id":2,"schema":"\"int\""}`)
+				return
+			}
+			_, _ = fmt.Fprint(w, `{"subject":"s","version":2,"id":3,"schema":"\"string\"",`+
+				`"references":[{"name":"p","subject":"private","version":1}]}`)
+		}
+		s, denied := f.subject(), errors.New("denied")
+		s.Authorize = func(string) error { return denied }
+		if _, err := s.Encode(t.Context(), Latest, []byte(`"text"`), ""); !errors.Is(err, denied) {
+			t.Errorf("got %v, want the denial", err)
+		}
+	})
+}
+
 func TestMismatchDoesNotDelayOthersWhileTheRegistryIsDown(t *testing.T) {
 	testSubject(t, func(t *testing.T, f *fixture) {
 		f.expectEncode(nil, 0)
