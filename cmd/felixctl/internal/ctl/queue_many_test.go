@@ -50,13 +50,13 @@ func numbered(format string, first, end int) (args string) {
 }
 
 // distantRunner adds latency to the test's network, and returns a function that limits the time of a command.
-func distantRunner(t *testing.T, run commandRunner) func(roundTrips time.Duration, line string, parts ...string) {
+func distantRunner(t *testing.T, run commandRunner) func(roundTrips int, line string, parts ...string) {
 	const roundTrip = 80 * time.Millisecond
 	memnet.Of(t).SetLatency(roundTrip) // the server's socket is already open, so only responses are delayed
-	return func(roundTrips time.Duration, line string, parts ...string) {
+	return func(roundTrips int, line string, parts ...string) {
 		t.Helper()
 		began := time.Now()
-		if run(cli.ExitOK, line, parts...); time.Since(began) > roundTrips*roundTrip {
+		if run(cli.ExitOK, line, parts...); time.Since(began) > time.Duration(roundTrips)*roundTrip {
 			t.Errorf("%.40s took %d round trips, want at most %d", line, time.Since(began)/roundTrip, roundTrips)
 		}
 	}
