@@ -214,7 +214,7 @@ func TestPipelinedProducersKeepTheirOrderWhileTheRegistryFailsOver(t *testing.T)
 func TestKnownSchemaIDIsAcceptedWhileTheRegistryIsDown(t *testing.T) {
 	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
-		c := servertest.StartCluster(t, 3)
+		c := servertest.StartCluster(t, 3, servertest.WithSetting("default_replication_factor", "1"))
 		known, unseen := registerOn(t, c.Nodes[0], "orders-value", "A"), registerOn(t, c.Nodes[0], "orders-value", "B")
 		createValidatingTopic(c.Nodes[0], "orders", 3)
 		kafka := testcluster.DialKafka(t, c.KafkaAddrs())
@@ -230,15 +230,26 @@ func TestKnownSchemaIDIsAcceptedWhileTheRegistryIsDown(t *testing.T) {
 			return shards.Items[slices.IndexFunc(shards.Items, match)]
 		}
 		victim := c.Node(find(func(a apitypes.Assignment) bool { return a.Stream == metadata.SchemasTopic().Name }).Leader)
-		partition := int32(find(func(a apitypes.Assignment) bool { return a.Stream == "orders" && a.Leader != victim.ID() }).Shard)
+		survivor := find(func(a apitypes.Assignment) bool { return a.Stream == "orders" && a.Leader != victim.ID() })
+		partition := int32(survivor.Shard)
 		produce(partition, known)
-		victim.Kill()
+		// A failover can take no time here, so the registry must also lose its majority.
+		for _, s := range c.Nodes {
+			if s.ID() != survivor.Leader {
+				s.Kill()
+			}
+		}
 		if took := produce(partition, known); took > 100*time.Millisecond {
 			t.Errorf("a known ID took %v", took)
 		}
-		if took := produce(partition, unseen); took < 100*time.Millisecond {
-			t.Errorf("a new ID took only %v, so the registry was not down", took)
+		result := make(chan error, 1)
+		r := &kgo.Record{Topic: "orders", Partition: partition, Value: withSchemaID(unseen, "tea")}
+		kafka.Produce(t.Context(), r, func(_ *kgo.Record, err error) { result <- err })
+		if time.Sleep(time.Second); len(result) > 0 {
+			t.Fatalf("a new ID got the result %v while the registry was down", <-result)
 		}
+		c.Start()
+		testutil.Must(t, <-result)
 	})
 }
 
