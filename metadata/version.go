@@ -22,7 +22,7 @@ const (
 
 	MetadataLatest = MetadataV3
 	// MetadataReleased is the version of the last release. A later one may still change incompatibly.
-	MetadataReleased = MetadataV2
+	MetadataReleased = MetadataV3
 )
 
 // conflictNotFinalized is the ConflictError code of Require.

@@ -85,12 +85,17 @@ var storedStates = []struct {
 	{releaseFixture.writeValidatedTopic, releaseFixture.checkValidatedTopic, beforeVersion3},
 	{releaseFixture.writeTopicDefaults, releaseFixture.checkTopicDefaults, beforeVersion3},
 	{releaseFixture.writeIssuer, releaseFixture.checkIssuer, beforeVersion3},
+	{releaseFixture.writeLogins, releaseFixture.checkLogins, beforeVersion3},
+	{releaseFixture.writeCommits, releaseFixture.checkCommits, beforeVersion3},
+	{releaseFixture.writeStandby, releaseFixture.checkStandby, beforeVersion3},
 }
 
 func addReleaseData(t *testing.T) {
+	provider := startReleaseProvider(t)
 	for layout, nodes := range releaseLayouts {
 		memnet.Run(t, "write/"+layout, func(t *testing.T) {
 			f := newReleaseFixture(t, version.Release)
+			f.provider = provider
 			f.startNodes(nodes)
 			for _, state := range storedStates {
 				if f.has(state.absentFrom) {
@@ -283,6 +288,7 @@ type releaseFixture struct {
 	dir      string
 	release  string // that wrote the data
 	restored bool   // the data comes from the backup
+	provider releaseProvider
 }
 
 func newReleaseFixture(t *testing.T, release string) releaseFixture {
@@ -575,12 +581,11 @@ func (f releaseFixture) checkSchemas(context.Context) {
 
 // newUserAdmin creates a user that may manage users and ACLs, which anonymous clients may not.
 func (f releaseFixture) newUserAdmin(name string) *kadm.Client {
-	const tenant = "/v1/tenants/default"
 	var user struct{ Secret string }
-	created := f.Nodes[0].CallAPI(http.MethodPost, tenant+"/users", apitypes.CreateUserRequest{Name: name})
+	created := f.Nodes[0].CallAPI(http.MethodPost, releaseTenant+"/users", apitypes.CreateUserRequest{Name: name})
 	f.must(nil, json.Unmarshal(created, &user))
 	for _, action := range []string{"tenant.manage", "rbac.policy.manage"} {
-		f.Nodes[0].CallAPI(http.MethodPost, tenant+"/rbac/policies",
+		f.Nodes[0].CallAPI(http.MethodPost, releaseTenant+"/rbac/policies",
 			apitypes.Policy{Subject: "user:" + name, Action: action, Object: "tenant:default"})
 	}
 	time.Sleep(time.Second) // for the other nodes

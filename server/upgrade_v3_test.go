@@ -10,7 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/server/servertest"
 )
 
 // This file has the storedStates of metadata version 3. The names of their topics start with "v3-".
@@ -146,4 +148,51 @@ func (f releaseFixture) writeIssuer(context.Context) {
 
 func (f releaseFixture) checkIssuer(context.Context) {
 	f.wantAPI("/v1/tenants/default/idp-issuers", `"groups_optional":true`)
+}
+
+// writeCommits leaves a topic that began with a commit, and one that began with another record.
+func (f releaseFixture) writeCommits(ctx context.Context) {
+	commits, events := f.Nodes[0].CreateStream("v3-commits", 1), f.Nodes[0].CreateStream("v3-events", 1)
+	f.produce(ctx, f.kafka, events.Name, "k", "event")
+	for _, s := range []client.Stream{commits, events} {
+		f.must(f.native.Commit(ctx, s, client.Commit{Changes: []client.Change{{Key: "k", Value: []byte(s.Name)}}}))
+	}
+}
+
+func (f releaseFixture) checkCommits(ctx context.Context) {
+	for _, topic := range []string{"v3-commits", "v3-events"} {
+		state, err := f.native.State(ctx, client.Stream{Name: topic}, nil, "k")
+		f.want(topic+" <nil>", string(state.Value), err)
+	}
+}
+
+// writeStandby mirrors two topics, each with a schedule and a queue. One of them fails over without its schedule.
+func (f releaseFixture) writeStandby(ctx context.Context) {
+	const addr = "127.0.0.1:5198" // nothing listens here during the check
+	source := newReleaseFixture(f.t, f.release)
+	source.Cluster = &servertest.Cluster{Nodes: []*servertest.Server{
+		servertest.Start(f.t, servertest.WithSetting("kafka.listen", addr)),
+	}}
+	source.connect()
+	for _, topic := range []string{"v3-standby", "v3-unscheduled"} {
+		q := source.createQueue(ctx, topic, "unfinished", "finished")
+		f.must(nil, q.Ack(ctx, source.poll(ctx, q, "unfinished/1 finished/1")[1]))
+		f.must(source.native.SetSchedule(ctx, client.Stream{Name: topic}, client.Schedule{Name: "s", Every: 24 * time.Hour}))
+	}
+	f.Nodes[0].CallAPI(http.MethodPost, "/v1/mirrors", map[string]any{"name": "standby", "addresses": []string{addr}})
+	time.Sleep(30 * time.Second)
+	f.Nodes[0].CallAPI(http.MethodPost, "/v1/mirrors/standby/failover",
+		apitypes.MirrorFailoverRequest{Topics: []string{"v3-unscheduled"}, NoSchedules: true})
+	f.wantAPI("/v1/mirrors/standby", `"state":"stopped"`)
+}
+
+func (f releaseFixture) checkStandby(ctx context.Context) {
+	f.Nodes[0].CallAPI(http.MethodPost, "/v1/mirrors/standby/failover", apitypes.MirrorFailoverRequest{})
+	time.Sleep(10 * time.Second)
+	for topic, schedules := range map[string]string{"v3-standby": "1", "v3-unscheduled": "0"} {
+		stream := client.Stream{Name: topic}
+		list, _, err := f.native.Schedules(ctx, stream, client.SchedulesOptions{})
+		f.want(schedules+" <nil>", len(list), err)
+		f.poll(ctx, f.native.Queue(stream, "g"), "unfinished/1")
+	}
 }

@@ -14,7 +14,7 @@ import (
 
 // addedElements holds the metadata version of each field and value that was added after the last release. Senders must
 // check that version: an older node ignores an unknown field, and closes the connection after an unknown value.
-var addedElements = testutil.Schema{"field Message.Loaded = 30": 3}
+var addedElements = testutil.Schema{}
 
 func TestMessagesAreCompatibleWithTheLastRelease(t *testing.T) {
 	s := testutil.Schema{}
