@@ -227,7 +227,7 @@ bench: release ## Run benchmarks and update docs/benchmarks.md: make bench ARGS=
 
 .PHONY: campaign
 campaign: build ## A campaign: make campaign KIND=kill|disk|cluster|moves|resize|upgrade|maintenance|mirror|failover|scale|kafka-programs|[cache|txn]sim|[cluster-]mutants|neighbours|groups|soak|streams[-eos]|connect[-eos]|flink|fuzz N=200 SEED=1; soak, fuzz: N minutes.
-	$(if $(filter sim mutants cluster-mutants upgrade failover scale neighbours fuzz,$(KIND)),,compat/install.sh $(filter flink,$(KIND)))
+	$(if $(filter sim mutants cluster-mutants failover scale neighbours fuzz,$(KIND)),,compat/install.sh $(filter flink,$(KIND)))
 	cd compat && $(GO) run ./campaign -kind '$(KIND)' -n '$(N)' -seed '$(SEED)' $(ARGS)
 
 .PHONY: release-check

@@ -9,6 +9,7 @@ require (
 	github.com/chromedp/chromedp v0.25.0
 	github.com/felixlog/felix v0.0.0
 	github.com/felixlog/felix/compat/clients/agent v0.0.0
+	github.com/go-jose/go-jose/v4 v4.1.9
 	github.com/gofrs/flock v0.13.2
 	github.com/klauspost/compress v1.21.1
 	github.com/pierrec/lz4/v4 v4.2.1

@@ -26,9 +26,9 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// The metadata versions of the two releases.
+// The last two metadata versions. The previous release has one of them.
 var (
-	previousVersion = metadata.MetadataReleased.FeatureName()
+	previousVersion = (metadata.MetadataLatest - 1).FeatureName()
 	currentVersion  = metadata.MetadataLatest.FeatureName()
 	finalizeCommand = "features finalize " + currentVersion
 )
@@ -50,6 +50,7 @@ type upgradeScenario struct {
 	*runner
 	previous, current string // server binaries
 	state, backedUp   idleState
+	logins            logins
 	from              string // the version of the previous binary
 	finalized         bool   // the previous release already has currentVersion
 	restarts          int
@@ -67,7 +68,11 @@ func RunUpgrade(ctx context.Context, o campaign.Options) (campaign.Result, error
 	r := &upgradeScenario{runner: newRunner(o, layout{hosts: 4, initial: 4, controllers: 3})}
 	r.previous, r.current = previous, campaign.FelixBinary()
 	r.binary, r.ctl, r.replicas.factors = previous, previous+"ctl", []int{1, 3}
+	r.store, r.env = &objectStore{}, []string{allowProviderEnv}
+	mirror := &mirrorWorkload{}
+	defer mirror.stopSource()
 	workloads := newMoveWorkloads()
+	workloads["mirror"], workloads[tieredStream] = mirror, newTieredWorkload()
 	workloads["queue"] = &queueWorkload{shareConsumers: 2}
 	workloads["cancel"] = &cancelWorkload{}
 	version, err := exec.CommandContext(ctx, previous, "--version").Output()
@@ -88,7 +93,10 @@ func previousRelease(ctx context.Context, o campaign.Options) (string, error) {
 
 func (r *upgradeScenario) play(ctx context.Context) error {
 	err := errors.Join(r.state.create(ctx, r.deployment), r.createTopic(ctx, limitedTopic, 1, 3),
-		r.createTopic(ctx, uncheckedTopic, 1, 3))
+		r.createTopic(ctx, uncheckedTopic, 1, 3), r.logins.startProvider(ctx, r.deployment))
+	if err == nil {
+		err = r.logins.add(ctx, r.deployment, r.nodes[0])
+	}
 	if err != nil {
 		return fmt.Errorf("create the idle state: %w", err)
 	}
@@ -134,12 +142,12 @@ func (r *upgradeScenario) stages(ctx context.Context) ([]upgradeStage, error) {
 	return append(stages, upgradeStage{"commit", r.state.commit}, upgradeStage{"restore", r.restore}), nil
 }
 
-// checkClients requires progress of all workloads, and the idle state.
+// checkClients requires progress of all workloads, the idle state and the logins.
 func (r *upgradeScenario) checkClients(ctx context.Context) error {
 	if err := r.awaitRecovery(ctx); err != nil {
 		return err
 	}
-	return r.state.check(ctx, r.deployment)
+	return errors.Join(r.state.check(ctx, r.deployment), r.logins.check(ctx, r.deployment))
 }
 
 func (r *upgradeScenario) backupDir() string { return filepath.Join(r.dir, "backup") }
@@ -222,6 +230,11 @@ func (r *upgradeScenario) leadWith(ctx context.Context, binary string) error {
 		_, err := r.felixctlOn(ctx, n, fmt.Sprintf("topic create topic-%d --replicas 3", len(r.state.users)))
 		if err := errors.Join(err, r.state.addUser(ctx, r.deployment, n)); err != nil {
 			return fmt.Errorf("change the metadata through %s: %w", n.name, err)
+		}
+	}
+	for _, n := range r.nodes[:r.controllers] {
+		if err := r.logins.add(ctx, r.deployment, n); err != nil {
+			return err
 		}
 	}
 	if err := r.state.addSchema(ctx, r.deployment); err != nil {
@@ -478,7 +491,9 @@ func (r *upgradeScenario) restore(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, d.close()) }()
+	n.env = harness.TieredEnv(r.store.proxy.Addr, "restored")
 	cmd := exec.CommandContext(ctx, r.current, "restore", r.backupDir(), "--config", n.path(".yaml"), "--allow-insecure")
+	cmd.Env = append(os.Environ(), n.env...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("felix restore: %w: %s", err, out)
 	}

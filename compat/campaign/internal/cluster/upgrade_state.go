@@ -23,6 +23,8 @@ const (
 	// idleName names the topic, queue group, cache, cache entry and transactional ID of idleState.
 	idleName     = "idle"
 	idleTxnTopic = "idle-transaction"
+	// idleTieredTopic has idleJobs as its records, all but the last of which are only in the object store.
+	idleTieredTopic = "idle-tiered"
 )
 
 var (
@@ -44,7 +46,7 @@ type idleState struct {
 
 func (s *idleState) create(ctx context.Context, d *deployment) error {
 	for _, step := range []func(context.Context, *deployment) error{
-		createIdleQueue, createIdleGroups, createIdleCache, s.beginTransaction, s.addSchema,
+		createIdleQueue, createIdleGroups, createIdleCache, createIdleTieredTopic, s.beginTransaction, s.addSchema,
 	} {
 		if err := step(ctx, d); err != nil {
 			return err
@@ -116,6 +118,32 @@ func createIdleCache(ctx context.Context, d *deployment) error {
 	})
 }
 
+func createIdleTieredTopic(ctx context.Context, d *deployment) error {
+	configs := map[string]string{"remote.storage.enable": "true", "segment.ms": "1000", "local.retention.bytes": "1"}
+	if err := errors.Join(d.createTopic(ctx, idleTieredTopic, 1, 3), d.alterTopics(ctx, nil, configs, idleTieredTopic)); err != nil {
+		return err
+	}
+	cl, err := d.dialKafka(kgo.DefaultProduceTopic(idleTieredTopic))
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	for i, value := range idleJobs {
+		// The timestamps are further apart than segment.ms, so each record starts a segment.
+		r := &kgo.Record{Value: []byte(value), Timestamp: time.Now().Add(time.Duration(i-len(idleJobs)) * time.Minute)}
+		if err := cl.ProduceSync(ctx, r).FirstErr(); err != nil {
+			return err
+		}
+	}
+	return await(ctx, "the upload", func(ctx context.Context) error {
+		starts, err := kadm.NewClient(cl).ListLocalLogStartOffsets(ctx, idleTieredTopic)
+		if start, _ := starts.Lookup(idleTieredTopic, 0); err == nil && start.Offset < int64(len(idleJobs)-1) {
+			err = fmt.Errorf("the local log starts at offset %d", start.Offset)
+		}
+		return err
+	})
+}
+
 func (s *idleState) beginTransaction(ctx context.Context, d *deployment) (err error) {
 	if err := d.createTopic(ctx, idleTxnTopic, 1, 3); err != nil {
 		return err
@@ -179,7 +207,7 @@ func (s *idleState) check(ctx context.Context, d *deployment) error {
 	return await(ctx, "the idle state", func(ctx context.Context) error {
 		return errors.Join(checkValues(ctx, native, idleName, idleJobs), checkIdleQueue(ctx, native),
 			checkIdleGroups(ctx, admin), checkIdleCache(ctx, native), s.checkTransaction(ctx, admin, native),
-			s.checkSchemas(ctx, d), s.checkUsers(ctx, d))
+			checkValues(ctx, native, idleTieredTopic, idleJobs), s.checkSchemas(ctx, d), s.checkUsers(ctx, d))
 	})
 }
 
