@@ -61,7 +61,8 @@ func (l *logins) startProvider(ctx context.Context, d *deployment) error {
 		}),
 		d.postJSON(ctx, d.nodes[0], tenantPath+"/rbac/policies", apitypes.Policy{
 			Subject: auth.GroupSubject(loginIssuer, loginGroup), Action: "tenant.manage", Object: "tenant:default",
-		}))
+		}),
+	)
 }
 
 func (d *deployment) postJSON(ctx context.Context, n *node, path string, body any) error {
