@@ -152,7 +152,8 @@ func (f releaseFixture) checkIssuer(context.Context) {
 
 // writeCommits leaves a topic that began with a commit, and one that began with another record.
 func (f releaseFixture) writeCommits(ctx context.Context) {
-	commits, events := f.Nodes[0].CreateStream("v3-commits", 1), f.Nodes[0].CreateStream("v3-events", 1)
+	commits, events := client.Stream{Name: "v3-commits"}, client.Stream{Name: "v3-events"}
+	f.must(f.admin.CreateTopics(ctx, 1, -1, nil, commits.Name, events.Name))
 	f.produce(ctx, f.kafka, events.Name, "k", "event")
 	for _, s := range []client.Stream{commits, events} {
 		f.must(f.native.Commit(ctx, s, client.Commit{Changes: []client.Change{{Key: "k", Value: []byte(s.Name)}}}))
@@ -160,7 +161,8 @@ func (f releaseFixture) writeCommits(ctx context.Context) {
 }
 
 func (f releaseFixture) checkCommits(ctx context.Context) {
-	for _, topic := range []string{"v3-commits", "v3-events"} {
+	for topic, retention := range map[string]string{"v3-commits": "-1", "v3-events": "604800000"} {
+		f.wantConfig(ctx, topic, "retention.ms", retention)
 		state, err := f.native.State(ctx, client.Stream{Name: topic}, nil, "k")
 		f.want(topic+" <nil>", string(state.Value), err)
 	}

@@ -126,8 +126,9 @@ func (l *logins) check(ctx context.Context, d *deployment) error {
 		}
 		for _, token := range l.revoked {
 			_, err := callAs(ctx, n, token.Token, list, "")
-			if failure, ok := errors.AsType[*harness.HTTPError](err); !ok || failure.Status != http.StatusUnauthorized {
-				return errors.Join(err, fmt.Errorf("%s did not reject a revoked login", n.name))
+			_, refreshErr := callAs(ctx, n, "", refresh, fmt.Sprintf(`{"refresh_token":%q}`, token.RefreshToken))
+			if !hasStatus(err, http.StatusUnauthorized) || !hasStatus(refreshErr, http.StatusForbidden) {
+				return errors.Join(err, refreshErr, fmt.Errorf("%s did not reject a revoked login", n.name))
 			}
 		}
 	}
