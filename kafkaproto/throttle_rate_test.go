@@ -75,7 +75,8 @@ func (l quotaLoad) run(t *testing.T, quota string, n int) int64 {
 	if quota == consumerRate {
 		transfer(h.pipe())
 		transfer = func(c *client) bool {
-			return len(c.roundTrip(fetch).(*kmsg.FetchResponse).Topics[0].Partitions[0].RecordBatches) > 0
+			topics := c.roundTrip(fetch).(*kmsg.FetchResponse).Topics // none in a throttled response
+			return len(topics) > 0 && len(topics[0].Partitions[0].RecordBatches) > 0
 		}
 	}
 	var batches atomic.Int64
