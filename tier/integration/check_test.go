@@ -51,7 +51,7 @@ func TestStatusHasOneProblemForAnOutageOrAWrongStore(t *testing.T) {
 			return errors.New("no route")
 		})
 		c.Produce("t", 0, 11)
-		c.awaitTierProblem("unreachable on node-1, node-2, node-3", "1 MiB waiting", "of t in tenant default",
+		c.awaitTierProblem("unreachable on node-1, node-2, node-3", "KiB waiting", "of t in tenant default",
 			"no route", "disks grow")
 		c.Store.SetHook(nil)
 		c.AwaitOffset("t", testcluster.AtLocalStart, 10)

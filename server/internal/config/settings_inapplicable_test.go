@@ -2,6 +2,7 @@ package config
 
 import (
 	"cmp"
+	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -21,6 +22,11 @@ func fieldsConsumed(f *dataFlow, v reflect.Value, get func() string) (consumed [
 			continue
 		case kind == reflect.Struct:
 			consumed = append(consumed, fieldsConsumed(f, field, get)...)
+			continue
+		case kind == reflect.Array:
+			for _, element := range field.Seq2() {
+				consumed = append(consumed, fieldsConsumed(f, element, get)...)
+			}
 			continue
 		case kind == reflect.Bool:
 			field.SetBool(true)
@@ -71,7 +77,12 @@ func TestEverySettingHasAnEffectOrIsInapplicable(t *testing.T) {
 			continue
 		}
 		c := new(kafkaconfig.TopicConfig)
-		check("topic config "+d.Name, d.Inapplicable(), c, func() string { return d.Value(c) })
+		get := func() string { return d.Value(c) }
+		if d.Name == kafkaconfig.KeySubjectStrategy || d.Name == kafkaconfig.ValueSubjectStrategy {
+			// Their value is the text that was set, which is kept beside the field that takes effect.
+			get = func() string { return fmt.Sprint(c.Schemas[0].Strategy, c.Schemas[1].Strategy) }
+		}
+		check("topic config "+d.Name, d.Inapplicable(), c, get)
 	}
 }
 
