@@ -121,7 +121,7 @@ func (p *Publication) queuePolicy() admission.Policy {
 // initRequest fills in and returns the scheduler request embedded in p.
 func (p *Publication) initRequest() *admission.Request {
 	p.request = admission.Request{
-		Job: (*publishJob)(p), Queue: &p.Shard.queue, Bytes: int64(max(1, len(p.Batch.Bytes()))),
+		Job: (*publishJob)(p), Queue: &p.Shard.queue, Bytes: int64(len(p.Batch.Bytes())),
 		WhenFull: p.queuePolicy(), Arrived: p.Arrived, User: p.Caller.Owner().User,
 	}
 	return &p.request

@@ -678,3 +678,28 @@ func TestQueuedBytesAreChargedToNodeBudget(t *testing.T) {
 		}
 	}, func(o *Options) { o.Memory = node })
 }
+
+// A mirror's transaction marker is a write without bytes.
+func TestQueuedMarkersReturnTheirQueueCapacity(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		s := tb.shard(t, tb.meta.addStream(t, "t", "s", true, 1, mirrored), 0)
+		scheduler := tb.b.writes.scheduler
+		for offset := range ids.Offset(tb.b.opts.PublishWorkers * tb.b.opts.PublishQueueDepth) {
+			if !scheduler.TryBegin(&s.queue) {
+				t.Fatal("the shard is busy")
+			}
+			appended := make(chan error, 1)
+			go func() {
+				appended <- MirrorWriter{s}.AppendMarker(offset, recordbatch.Marker{ProducerID: 1, Commit: true}, 1)
+			}()
+			synctest.Wait()
+			scheduler.End(&s.queue)
+			if err := <-appended; err != nil {
+				t.Fatalf("marker %d: %v", offset, err)
+			}
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		testutil.Must(t, tb.b.Close(ctx))
+	})
+}

@@ -59,7 +59,7 @@ const (
 type Request struct {
 	Job      Job
 	Queue    *Queue
-	Bytes    int64  // size of the write; must be positive
+	Bytes    int64  // size of the write; may be 0
 	User     string // within the queue's tenant; may be empty
 	WhenFull Policy
 	Arrived  time.Time // start of the block timeout; zero means now
@@ -153,7 +153,7 @@ func (s *Scheduler) TryBegin(q *Queue) bool {
 }
 
 // End completes a write started with TryBegin. It may run a few of the tenant's queued writes on the calling goroutine.
-func (s *Scheduler) End(q *Queue) { s.drain(q, "", 0, maxInlineWrites) }
+func (s *Scheduler) End(q *Queue) { s.drain(write{queue: q}, maxInlineWrites) }
 
 // Submit queues r, or applies r.WhenFull if it does not fit. Submit itself never waits. A positive throttle means that
 // the tenant is over its quota for that long; r is then blocked until its ChargeQuota succeeds.

@@ -137,19 +137,35 @@ func (p *workerPool) skipEmptyRounds() {
 	}
 }
 
-// drain completes the caller's write to q and then uses its worker slot to run queued writes. bytes is the capacity
-// that user held for the completed write, or 0 if it was never queued. After maxWrites writes, or before one of another
-// tenant, a new goroutine takes over. A negative maxWrites means that the caller is such a goroutine.
-func (s *Scheduler) drain(q *Queue, user string, bytes int64, maxWrites int) {
-	for pool := q.flow.pool; ; maxWrites-- {
+// write is a write in progress. It copies the fields of its Request, which may be reused during Job.Write.
+type write struct {
+	queue  *Queue
+	queued bool // the write holds queue capacity, even if it has no bytes
+	user   string
+	bytes  int64
+}
+
+// run performs the write of a dequeued request.
+func (r *Request) run() write {
+	w := write{queue: r.Queue, queued: true, user: r.User, bytes: r.Bytes}
+	r.Job.Write()
+	return w
+}
+
+// drain completes the caller's write w and then uses its worker slot to run queued writes. After maxWrites writes, or
+// before one of another tenant, a new goroutine takes over. A negative maxWrites means that the caller is such a
+// goroutine.
+func (s *Scheduler) drain(w write, maxWrites int) {
+	for pool := w.queue.flow.pool; ; maxWrites-- {
+		q := w.queue
 		s.mu.Lock()
 		q.busy = false
 		q.flow.running--
 		pool.running--
 		s.markRunnableLocked(q)
 		q.flow.join()
-		if bytes > 0 {
-			s.releaseLocked(q.tenant, user, bytes)
+		if w.queued {
+			s.releaseLocked(q.tenant, w.user, w.bytes)
 		}
 		r := s.nextLocked(pool)
 		if r != nil && maxWrites >= 0 && (maxWrites == 0 || r.Queue.flow != q.flow) {
@@ -164,8 +180,7 @@ func (s *Scheduler) drain(q *Queue, user string, bytes int64, maxWrites int) {
 		if r == nil {
 			return
 		}
-		q, user, bytes = r.Queue, r.User, r.Bytes // r may be reused during Write
-		r.Job.Write()
+		w = r.run()
 	}
 }
 
@@ -179,9 +194,5 @@ func (s *Scheduler) startWorkersLocked() {
 }
 
 func (s *Scheduler) startWorker(r *Request) {
-	s.wg.Go(func() {
-		q, user, bytes := r.Queue, r.User, r.Bytes // r may be reused during Write
-		r.Job.Write()
-		s.drain(q, user, bytes, -1)
-	})
+	s.wg.Go(func() { s.drain(r.run(), -1) })
 }

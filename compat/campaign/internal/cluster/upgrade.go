@@ -202,7 +202,7 @@ func (r *upgradeScenario) running(binary string) []*node {
 // restart does not wait for the clients either.
 func (r *upgradeScenario) restart(ctx context.Context, n *node, stop func(*node) error, binary string) error {
 	logf("restarting %s with the %s release", n.name, r.release(binary))
-	if err := stop(n); err != nil {
+	if err := stop(n); err != nil && !r.isKnownSlowStop(n, err) {
 		return err
 	}
 	n.binary = binary
@@ -211,6 +211,12 @@ func (r *upgradeScenario) restart(ctx context.Context, n *node, stop func(*node)
 		return err
 	}
 	return r.waitUntilHealthy(ctx, n)
+}
+
+// isKnownSlowStop reports whether err is the fault of 0.3.0 that the upgrade guide describes for a mirror of transactions.
+func (r *upgradeScenario) isKnownSlowStop(n *node, err error) bool {
+	return n.binary == r.previous && strings.HasPrefix(r.from, "felix 0.3.0") &&
+		strings.HasSuffix(strings.TrimSpace(err.Error()), context.DeadlineExceeded.Error())
 }
 
 // leadWith makes nodes that run binary lead the controllers and all shards, and uses the cluster in that state.
