@@ -149,13 +149,21 @@ func (r *runner) run(ctx context.Context, s scenario, all map[string]workload) e
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.workloads)) {
-		summary, err := r.workloads[name].finish(ctx)
-		if err != nil {
-			return fmt.Errorf("workload %s: %w", name, err)
+		if err := r.finishWorkload(ctx, name); err != nil {
+			return err
 		}
-		r.summaries = append(r.summaries, name+": "+summary)
 	}
 	return errors.Join(r.replicas.awaitConvergence(ctx), r.checkAlive())
+}
+
+// finishWorkload stops a workload, runs its final checks and records its summary.
+func (r *runner) finishWorkload(ctx context.Context, name string) error {
+	summary, err := r.workloads[name].finish(ctx)
+	if err != nil {
+		return fmt.Errorf("workload %s: %w", name, err)
+	}
+	r.summaries = append(r.summaries, name+": "+summary)
+	return nil
 }
 
 // playRound calls round, through the run's roundWorkload if it has one.

@@ -27,7 +27,11 @@ func (s streamReader) readKafka(ctx context.Context, reader string, opts ...kgo.
 		return err
 	}
 	context.AfterFunc(ctx, cl.Close)
-	s.loops.repeat(ctx, 50*time.Millisecond, func(ctx context.Context) {
+	pause := 50 * time.Millisecond
+	if reader == finalReader {
+		pause = time.Millisecond // it needs a fetch for each tiered segment, of which a long run has thousands
+	}
+	s.loops.repeat(ctx, pause, func(ctx context.Context) {
 		fetches := cl.PollFetches(ctx)
 		fetches.EachError(func(_ string, shard int32, err error) {
 			if isFatalFetchError(err) {

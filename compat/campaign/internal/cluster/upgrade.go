@@ -202,8 +202,12 @@ func (r *upgradeScenario) running(binary string) []*node {
 // restart does not wait for the clients either.
 func (r *upgradeScenario) restart(ctx context.Context, n *node, stop func(*node) error, binary string) error {
 	logf("restarting %s with the %s release", n.name, r.release(binary))
-	if err := stop(n); err != nil && !r.isKnownSlowStop(n, err) {
-		return err
+	mayStopSlowly := n.binary == r.previous && strings.HasPrefix(r.from, "felix 0.3.0")
+	if err := stop(n); err != nil {
+		if !mayStopSlowly || !isSlowStop(err) {
+			return err
+		}
+		logf("  accepted from the previous release: %s", lastLine(err.Error()))
 	}
 	n.binary = binary
 	r.restarts++
@@ -213,10 +217,11 @@ func (r *upgradeScenario) restart(ctx context.Context, n *node, stop func(*node)
 	return r.waitUntilHealthy(ctx, n)
 }
 
-// isKnownSlowStop reports whether err is the fault of 0.3.0 that the upgrade guide describes for a mirror of transactions.
-func (r *upgradeScenario) isKnownSlowStop(n *node, err error) bool {
-	return n.binary == r.previous && strings.HasPrefix(r.from, "felix 0.3.0") &&
-		strings.HasSuffix(strings.TrimSpace(err.Error()), context.DeadlineExceeded.Error())
+// isSlowStop reports whether err is the fault of 0.3.0 that the upgrade guide describes for a mirror of transactions.
+func isSlowStop(err error) bool {
+	last := lastLine(err.Error())
+	return strings.Contains(err.Error(), "exited with code 1:") && strings.HasPrefix(last, "felix: close ") &&
+		strings.HasSuffix(last, context.DeadlineExceeded.Error())
 }
 
 // leadWith makes nodes that run binary lead the controllers and all shards, and uses the cluster in that state.
@@ -341,8 +346,21 @@ func (r *upgradeScenario) expectNoSchedules(ctx context.Context, n *node) error 
 	})
 }
 
-// startVersion3Workloads adds record IDs and schedules, which then run through the remaining restarts.
+// startVersion3Workloads adds record IDs and schedules, which then run through the remaining restarts. They replace
+// the mirror and the tiered topic, because two cores cannot carry all of them.
 func (r *upgradeScenario) startVersion3Workloads(ctx context.Context) error {
+	for _, name := range []string{"mirror", tieredStream} {
+		if r.workloads[name] == nil {
+			continue
+		}
+		if err := r.finishWorkload(ctx, name); err != nil {
+			return err
+		}
+		if len(r.violations()) > 0 {
+			return campaign.ErrViolated
+		}
+		delete(r.workloads, name)
+	}
 	for name, w := range newVersion3Workloads() {
 		if err := w.start(ctx, r.deployment); err != nil {
 			return err

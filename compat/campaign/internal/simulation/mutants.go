@@ -578,6 +578,6 @@ var mutants = []mutant{
 	{
 		name: "the floor rises before the commit", file: "groups/queue/floor.go",
 		correct: "lowerings := m.floor.lowerings", faulty: "lowerings := m.floor.lowerings; m.stream.KeepJobsFrom(needed)",
-		pkg: "./groups/queue", test: "SimRetentionDeletesNoUnfinishedJob",
+		pkg: "./groups/queue", test: "FloorRisesOnlyAfterTheCommit",
 	},
 }
