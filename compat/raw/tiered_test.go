@@ -133,9 +133,13 @@ func (c *client) tieredOffsets(topic string) string {
 func (c *client) fetchBounds(topic string, offset int64) string {
 	c.t.Helper()
 	var p kmsg.FetchResponseTopicPartition
-	// Both servers may respond without records while they read from the store.
+	// Both servers may respond without records while they read from the store. Felix then omits the partition.
 	await(c.t, "records or an error", func() bool {
-		p = c.fetch(topic, 0, offset)
+		resp := do[*kmsg.FetchResponse](c, fetchRequest(topic, 0, offset))
+		if len(resp.Topics) == 0 && resp.ThrottleMillis > 0 {
+			return false
+		}
+		p = resp.Topics[0].Partitions[0]
 		return p.ErrorCode != 0 || len(p.RecordBatches) > 0
 	})
 	if p.ErrorCode != 0 {
@@ -189,6 +193,7 @@ func testTieredOffsets(t *testing.T, c *client) {
 	bounds := c.fetchBounds(topic, 0)
 	var inOrder int
 	await(t, "all records", func() bool {
+		c.fetchBounds(topic, int64(inOrder)) // waits for the download
 		for _, r := range c.fetchRecords(topic, 0, int64(inOrder)) {
 			if r.Offset != int64(inOrder) || string(r.Value) != value(inOrder) {
 				t.Fatalf("record %d has offset %d and value %s", inOrder, r.Offset, strings.TrimSpace(string(r.Value)))
