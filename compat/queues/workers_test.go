@@ -47,6 +47,7 @@ func (q *queue) startWorker(name, outcome string, env ...string) *harness.Proces
 	case java:
 		argv = []string{
 			"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
+			"--enable-native-access=ALL-UNNAMED", // the JVM writes its warning in pieces, which would corrupt the history
 			"-cp", dir + "/bin/java:" + harness.KafkaJars() + "/*", "io.felixlog.compat.ShareWorker",
 		}
 	case confluent:
