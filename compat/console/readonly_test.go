@@ -113,6 +113,9 @@ func expectCommandDenied(p *page, path string, fields []string, secret string) {
 	p.Helper()
 	shown := p.fetch(path, append(fields, "show_command", "1")...)
 	command := html.UnescapeString(regexp.MustCompile(`felixctl [^<]+`).FindString(shown))
+	if strings.Contains(command, "retention.ms") {
+		command += " --yes" // felixctl asks first, because this user may not preview the change
+	}
 	file := filepath.Join(p.TempDir(), "secret")
 	check(p.T, os.WriteFile(file, []byte(secret), 0o600))
 	_, err := shell(p.T, shared.DevFile("felixctl.toml"),

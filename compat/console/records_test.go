@@ -147,7 +147,7 @@ func TestSchemaIsRegisteredAfterItsCheckAndEncodesPublishedRecords(t *testing.T)
 func TestListsAreSortedOverAllPages(t *testing.T) {
 	shared.run(t, `for i in $(seq 100 210); do echo x | felixctl produce sorted-$i --partition 0; done
 		head -c 100000 /dev/urandom | base64 | felixctl produce sorted-210 --partition 0
-		felixctl queue seek sorted-100 first earliest --yes; felixctl queue seek sorted-210 last earliest --yes`)
+		for i in $(seq 100 199); do felixctl queue seek sorted-$i first earliest --yes; done; felixctl queue seek sorted-210 last earliest --yes`)
 	producer := shared.kafka(t)
 	for i := range 60 {
 		commit(t, producer, fmt.Sprint("sorted-", 100+i), "sorted-210", int64(100-i))
