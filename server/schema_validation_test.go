@@ -122,6 +122,7 @@ func TestEveryProtocolValidatesSchemaIDsOnEveryNode(t *testing.T) {
 				t.Errorf("%s of the new ID %d: %v", name, id, err)
 			}
 		}
+		time.Sleep(time.Second) // virtual; if the transaction came last, its marker may follow its response
 		stored := 0
 		for r, err := range native.Records(ctx, stream, 0, client.ReadOptions{}) {
 			testutil.Must(t, err)
