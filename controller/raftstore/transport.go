@@ -71,7 +71,10 @@ func (t *transport) Consumer() <-chan raft.RPC { return t.inbox }
 
 // SetHeartbeatHandler lets heartbeats bypass raft's main goroutine, which may be waiting for the disk.
 func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
-	t.network.SetHeartbeatHandler(func(rpc raft.RPC) { t.serve(rpc, handle) })
+	t.network.SetHeartbeatHandler(func(rpc raft.RPC) {
+		<-t.s.started // raft.NewRaft installs this handler before it returns, and serve needs its result
+		t.serve(rpc, handle)
+	})
 }
 
 // forward passes incoming RPCs to raft until the store is closed.
