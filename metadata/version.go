@@ -19,8 +19,9 @@ const (
 	MetadataV1   MetadataVersion = 1 // Felix 0.1.0; a cluster migrates to MetadataV2 before it serves
 	MetadataV2   MetadataVersion = 2 // Felix 0.2.0 and 0.3.0
 	MetadataV3   MetadataVersion = 3 // Felix 0.4.0
+	MetadataV4   MetadataVersion = 4 // Felix 0.5.0
 
-	MetadataLatest = MetadataV3
+	MetadataLatest = MetadataV4
 	// MetadataReleased is the version of the last release. A later one may still change incompatibly.
 	MetadataReleased = MetadataV3
 )

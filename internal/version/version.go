@@ -9,7 +9,7 @@ import (
 
 // Release is the version of this source tree, which ends in "-dev" between releases. The Makefile reads it from this
 // file.
-const Release = "0.4.0"
+const Release = "0.5.0-dev"
 
 const modulePath = "github.com/felixlog/felix"
 

@@ -1,4 +1,4 @@
-# The image built from deploy/Dockerfile, such as registry.example.com/felix:0.4.0.
+# The image built from deploy/Dockerfile, such as registry.example.com/felix:0.5.0-dev.
 # The chart of a release defaults to that release's image. The chart in the repository requires this value.
 image: ""
 imagePullSecrets: []
