@@ -48,11 +48,16 @@ func main() {
 			"cluster, moves, failover: long-jobs runs that case instead; "+
 			"scale: nodes, partitions or growth; release: comma-separated kinds")
 	flag.IntVar(&o.Nodes, "nodes", 3, "cluster: number of nodes, 3 or 5")
-	flag.StringVar(&o.Workloads, "workloads", "", "cluster, kafka-programs: run only the workloads that match this regular expression")
+	flag.StringVar(&o.Workloads, "workloads", "",
+		`cluster, upgrade, moves, resize, kafka-programs: run the workloads that match this regular expression, or "all"; `+
+			"by default, the seed selects a third of those of cluster and upgrade")
 	flag.StringVar(&o.Previous, "previous", "",
 		"upgrade, maintenance: felix binary to start from, with felixctl beside it; by default the previous release")
 	flag.BoolVar(&o.Release, "release", false, "record the run as part of the release check, which sets this flag")
 	flag.Parse()
+	if o.Workloads == "all" {
+		o.Workloads = "."
+	}
 	os.Exit(run(o))
 }
 
@@ -88,7 +93,10 @@ func run(o campaign.Options) int {
 		// An error that aborts the run, such as a failed restart, also counts as a violation.
 		v.Violations = append(v.Violations, err.Error())
 	}
-	fmt.Printf("\n%s: %s, in %v\n", o.Kind, v.Summary, time.Since(started).Round(time.Second))
+	if o.Kind != "fuzz" { // its summary has the times, and is parsed
+		v.Summary += fmt.Sprint("; took ", time.Since(started).Round(time.Second))
+	}
+	fmt.Printf("\n%s: %s\n", o.Kind, v.Summary)
 	for _, violation := range v.Violations {
 		fmt.Println("VIOLATION:", violation)
 	}

@@ -20,9 +20,7 @@ import (
 
 const (
 	// stallLimit is the longest time that a client may make no progress in a partition.
-	stallLimit = 30 * time.Second
-	// recordInterval is the time between a producer's records in one partition, and so the shortest measurable pause.
-	recordInterval  = 200 * time.Millisecond
+	stallLimit      = 30 * time.Second
 	addedPartitions = 3
 
 	appUser        = "app"
@@ -38,11 +36,11 @@ type appTopic struct {
 	*deliveryChecker
 	name       string
 	partitions int32
-	readers    []reader
+	readers    []appReader
 }
 
-// reader is a consumer group, a queue or a subscriber.
-type reader struct {
+// appReader is a consumer group, a queue or a subscriber.
+type appReader struct {
 	name string
 	role role
 	// slowToDiscover is set if it finds added partitions only when its metadata expires, after five minutes. Classic
@@ -117,7 +115,7 @@ func stopAll(stops *[]func()) {
 }
 
 // addReader registers r, and returns the function to call for each record that it receives.
-func (a *applications) addReader(t *appTopic, r reader) func(partition int32, offset int64, value []byte) {
+func (a *applications) addReader(t *appTopic, r appReader) func(partition int32, offset int64, value []byte) {
 	t.readers = append(t.readers, r)
 	t.addReader(r.name)
 	a.expect(r.role, r.name, 0, t.partitions)
@@ -210,7 +208,7 @@ func (a *applications) takeRepeats() map[string]int {
 
 // undiscovered reports whether a reader of t that is slow to discover added partitions has not found one yet.
 func (a *applications) undiscovered(t *appTopic, name string, partition int32) bool {
-	return slices.ContainsFunc(t.readers, func(r reader) bool {
+	return slices.ContainsFunc(t.readers, func(r appReader) bool {
 		return r.name == name && r.slowToDiscover && !a.pauses.tracks(flow{r.role, name, partition})
 	})
 }

@@ -16,7 +16,7 @@ type recordID struct {
 	sequence  int64
 }
 
-type position struct {
+type recordPosition struct {
 	partition int32
 	offset    int64
 }
@@ -29,7 +29,7 @@ type deliveryChecker struct {
 
 	mu        sync.Mutex
 	offsets   map[recordID]int64
-	records   map[position]recordID
+	records   map[recordPosition]recordID
 	acked     []recordID
 	delivered map[string]map[recordID]time.Time // the first time, by reader
 	repeated  map[string]int                    // by reader, since the last call to takeRepeats
@@ -37,7 +37,7 @@ type deliveryChecker struct {
 
 func newDeliveryChecker() *deliveryChecker {
 	return &deliveryChecker{
-		offsets: map[recordID]int64{}, records: map[position]recordID{}, delivered: map[string]map[recordID]time.Time{},
+		offsets: map[recordID]int64{}, records: map[recordPosition]recordID{}, delivered: map[string]map[recordID]time.Time{},
 		repeated: map[string]int{},
 	}
 }
@@ -91,7 +91,7 @@ func (c *deliveryChecker) locateLocked(id recordID, offset int64) {
 	if known, ok := c.offsets[id]; ok && known != offset {
 		c.Failf("%+v was written twice, at offsets %d and %d", id, known, offset)
 	}
-	at := position{id.partition, offset}
+	at := recordPosition{id.partition, offset}
 	if known, ok := c.records[at]; ok && known != id {
 		c.Failf("%+v at offset %d was replaced by %+v", known, offset, id)
 	}
@@ -130,119 +130,4 @@ func (c *deliveryChecker) takeRepeats() (repeated map[string]int) {
 	defer c.mu.Unlock()
 	repeated, c.repeated = c.repeated, map[string]int{}
 	return repeated
-}
-
-// role is a column in the table of pauses.
-type role int
-
-const (
-	producerRole role = iota
-	consumerRole
-	workerRole
-	subscriberRole
-	observerRole // has no column
-)
-
-var roleNames = [...]string{"Producers", "Consumer groups", "Share consumers and workers", "Go subscriber"}
-
-// flow is the traffic of one client in one partition.
-type flow struct {
-	role      role
-	client    string
-	partition int32
-}
-
-func (f flow) String() string { return fmt.Sprintf("%s, partition %d", f.client, f.partition) }
-
-// flowPause is a time in which a flow had no acknowledgement or delivery.
-type flowPause struct {
-	of     flow
-	length time.Duration
-}
-
-// pauseTracker measures pauses. The zero value is ready and safe for concurrent use.
-type pauseTracker struct {
-	mu      sync.Mutex
-	flows   map[flow]flowState
-	longest [len(roleNames)]flowPause
-}
-
-type flowState struct {
-	events int64
-	last   time.Time // of the last event, or of the call to expect
-}
-
-// expect starts a flow's first pause. Other flows are tracked from their first event.
-func (t *pauseTracker) expect(f flow, now time.Time) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.setLocked(f, flowState{t.flows[f].events, now})
-}
-
-func (t *pauseTracker) advance(f flow, now time.Time) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.measureLocked(f, now)
-	t.setLocked(f, flowState{t.flows[f].events + 1, now})
-}
-
-func (t *pauseTracker) setLocked(f flow, s flowState) {
-	if t.flows == nil {
-		t.flows = map[flow]flowState{}
-	}
-	t.flows[f] = s
-}
-
-// measureLocked counts the time since f's last event as a pause. The wait for its first event is not a pause, because
-// nothing was interrupted.
-func (t *pauseTracker) measureLocked(f flow, now time.Time) {
-	s := t.flows[f]
-	if f.role == observerRole {
-		return
-	}
-	if length := now.Sub(s.last); s.events > 0 && length > t.longest[f.role].length {
-		t.longest[f.role] = flowPause{f, length}
-	}
-}
-
-// take returns the longest pause of each role since the previous call, including those that have not ended.
-func (t *pauseTracker) take(now time.Time) (longest [len(roleNames)]flowPause) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for f := range t.flows {
-		t.measureLocked(f, now)
-	}
-	longest, t.longest = t.longest, longest
-	return longest
-}
-
-// stalled returns the flows that have had no event for limit.
-func (t *pauseTracker) stalled(now time.Time, limit time.Duration) (flows []flow) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for f, s := range t.flows {
-		if now.Sub(s.last) >= limit {
-			flows = append(flows, f)
-		}
-	}
-	return flows
-}
-
-// tracks reports whether f is expected or has had an event.
-func (t *pauseTracker) tracks(f flow) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	_, ok := t.flows[f]
-	return ok
-}
-
-// progress returns the number of events of each flow.
-func (t *pauseTracker) progress() map[string]int64 {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	counts := map[string]int64{}
-	for f, s := range t.flows {
-		counts[f.String()] = s.events
-	}
-	return counts
 }

@@ -3,7 +3,6 @@ package cluster
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/felixlog/felix/compat/clients/agent"
 )
@@ -35,26 +34,5 @@ func TestDeliveryChecker(t *testing.T) {
 				t.Errorf("got %q, want %q", got, tc.want)
 			}
 		})
-	}
-}
-
-func TestPauseTrackerCountsUnfinishedPausesButNotTheFirstWait(t *testing.T) {
-	at := func(seconds int64) time.Time { return time.Unix(seconds, 0) }
-	producer, consumer, silent := flow{producerRole, "p", 0}, flow{consumerRole, "c", 0}, flow{workerRole, "w", 0}
-	var p pauseTracker
-	p.expect(producer, at(0))
-	p.expect(silent, at(0))
-	p.advance(producer, at(20))
-	p.advance(consumer, at(25))
-	p.advance(producer, at(23))
-	for second := range int64(8) {
-		p.advance(producer, at(24+second))
-	}
-	got := p.take(at(31))
-	if got[producerRole].length != 3*time.Second || got[consumerRole].length != 6*time.Second || got[workerRole].length != 0 {
-		t.Errorf("got %v", got)
-	}
-	if stalled := p.stalled(at(31), stallLimit); len(stalled) != 1 || stalled[0] != silent {
-		t.Errorf("got the stalled flows %v, want %v", stalled, silent)
 	}
 }

@@ -38,7 +38,7 @@ func (a *applications) startKafkaClients(ctx context.Context) (err error) {
 	err = errors.Join(err, a.startMember(ctx, java, "classic", "zone-1"), a.startMember(ctx, java, "consumer", "zone-2"),
 		a.startMember(ctx, librdkafka, "classic", "zone-1"), a.startMember(ctx, librdkafka, "consumer", "zone-2"),
 		a.startMember(ctx, librdkafka, "classic", "zone-3"))
-	deliver := a.addReader(a.jobs, reader{name: "Java share consumers", role: workerRole})
+	deliver := a.addReader(a.jobs, appReader{name: "Java share consumers", role: workerRole})
 	for i := range 2 {
 		name := fmt.Sprint("Java share consumer ", i)
 		request := agent.Request{
@@ -95,7 +95,7 @@ func (a *applications) startMember(ctx context.Context, lib library, protocol, r
 		group, config["client.rack"] = group+"-in-"+rack, rack
 	}
 	config["group.id"] = group
-	deliver := a.addReader(a.events, reader{name: group, role: consumerRole, slowToDiscover: protocol == "classic"})
+	deliver := a.addReader(a.events, appReader{name: group, role: consumerRole, slowToDiscover: protocol == "classic"})
 	request := agent.Request{Op: agent.OpMember, Topic: a.events.name, Config: config, Group: &agent.Group{}}
 	return a.startAgent(ctx, lib, group, request, &a.consumers, onRecord(deliver))
 }
@@ -221,7 +221,7 @@ func (a *applications) startSubscriber(ctx context.Context, c *client.Client) er
 	if err != nil {
 		return err
 	}
-	deliver := a.addReader(a.events, reader{name: name, role: subscriberRole})
+	deliver := a.addReader(a.events, appReader{name: name, role: subscriberRole})
 	a.goRun(ctx, name, &a.consumers, func(ctx context.Context) error {
 		for {
 			e, err := sub.Next(ctx)
@@ -252,7 +252,7 @@ func (a *applications) startLockHolder(ctx context.Context, c *client.Client) er
 
 func (a *applications) startWorker(ctx context.Context, c *client.Client) error {
 	const name = "Go worker"
-	deliver := a.addReader(a.jobs, reader{name: name, role: workerRole})
+	deliver := a.addReader(a.jobs, appReader{name: name, role: workerRole})
 	a.goRun(ctx, name, &a.consumers, func(ctx context.Context) error {
 		return c.Queue(client.Stream{Name: a.jobs.name}, workerGroup).Work(ctx, client.WorkOptions{},
 			func(_ context.Context, j client.Job) error {

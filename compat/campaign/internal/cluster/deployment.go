@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sr"
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
@@ -200,6 +201,10 @@ func (d *deployment) dialNative(ctx context.Context, seed *node) (*client.Client
 
 func (d *deployment) dialKafka(opts ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(d.kafkaOptions(opts...)...)
+}
+
+func dialRegistry(n *node) (*sr.Client, error) {
+	return sr.NewClient(sr.URLs("http://" + n.ip + schemaPort))
 }
 
 // kafkaOptions configures a client with short timeouts, so that it soon gives up on a silent node.

@@ -14,5 +14,8 @@
 // RunMirror and RunFailover disturb both ends of a mirror. RunKafkaPrograms replaces the workloads with the programs
 // of Apache Kafka's system tests. With -only long-jobs, Run, RunMoves and RunFailover run only longJobWorkload.
 //
-// To extend the campaign, add an entry to faults or to newWorkloads.
+// A file that is named after a scenario, such as upgrade_state.go, must not be used by the other files. The release check
+// relies on that to keep the passes of the other scenarios; see kinds.go in the command.
+//
+// To extend the campaign, add an entry to faults, or to newWorkloads and clusterThirds.
 package cluster

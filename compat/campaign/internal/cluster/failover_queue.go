@@ -22,7 +22,7 @@ const (
 	failoverJobPause  = 200 * time.Millisecond
 	failoverClaimSize = 8
 
-	nativeWorker, httpWorker = "native worker", "HTTP worker"
+	nativeWorker = "native worker"
 )
 
 // jobWorkers runs the jobs of failoverJobs on one cluster.

@@ -31,6 +31,14 @@ func (d *deployment) getJSON(ctx context.Context, n *node, path string, v any) e
 	return json.Unmarshal(body, v)
 }
 
+func (d *deployment) postJSON(ctx context.Context, n *node, path string, body any) error {
+	payload, err := json.Marshal(body)
+	if err == nil {
+		_, err = d.request(ctx, http.MethodPost, n.ip+apiPort, path, payload)
+	}
+	return err
+}
+
 func (d *deployment) request(ctx context.Context, method, addr, path string, payload []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*callTimeout)
 	defer cancel()

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"regexp"
+	"strings"
 )
 
 // logProblem matches a panic, and an entry at the level error or above in either format.
@@ -37,4 +39,20 @@ func checkLog(r io.Reader) error {
 		}
 	}
 	return errors.Join(append(problems, lines.Err())...)
+}
+
+func lastLine(text string) string {
+	text = strings.TrimSpace(text)
+	return text[strings.LastIndex(text, "\n")+1:]
+}
+
+// removeAllButLogs deletes the entries of dir whose names do not end in ".log".
+func removeAllButLogs(dir string) error {
+	entries, err := os.ReadDir(dir)
+	for _, entry := range entries {
+		if filepath.Ext(entry.Name()) != ".log" {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, entry.Name())))
+		}
+	}
+	return err
 }

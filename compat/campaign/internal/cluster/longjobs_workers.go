@@ -13,6 +13,9 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
+// httpWorker names the HTTP workers in histories and counters.
+const httpWorker = "HTTP worker"
+
 const (
 	// goDrainTimeout is shorter than a long job, so a stop interrupts some.
 	goDrainTimeout = time.Second

@@ -106,7 +106,7 @@ func (r *maintenanceScenario) measure(ctx context.Context, op operation) error {
 	}
 	row, longest := "| "+op.name, time.Duration(0)
 	for _, p := range r.apps.pauses.take(time.Now()) {
-		logf("  %.2f s: %s", p.length.Seconds(), p.of)
+		r.pauses.record(fmt.Sprint(p.of, " during ", op.name), p.end, p.length)
 		row, longest = row+fmt.Sprintf(" | %.1f s", p.length.Seconds()), max(longest, p.length)
 	}
 	repeats := 0

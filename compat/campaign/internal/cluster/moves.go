@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -97,7 +96,7 @@ type moveScenario struct {
 
 // RunMoves starts o.Rounds shard moves and disrupts them. It ends with a rolling restart, unless o.Only is set.
 func RunMoves(ctx context.Context, o campaign.Options) (campaign.Result, error) {
-	only, stream, workloads := o.Only, "", withVersion3Workloads(newMoveWorkloads())
+	only, stream, workloads := o.Only, "", withIDsAndSchedules(newMoveWorkloads())
 	if only == longJobsCase {
 		only, stream, workloads = "kill", renewedStream.Name, map[string]workload{longJobsCase: newLongJobWorkload()}
 	}
@@ -152,7 +151,9 @@ func (r *moveScenario) round(ctx context.Context, random *rand.Rand, f moveFault
 		return err
 	}
 	for _, m := range moves {
-		err := await(ctx, "move "+m.String(), func(ctx context.Context) error { return r.startMove(ctx, controller, m) })
+		err := await(ctx, "move "+m.String(), func(ctx context.Context) error {
+			return r.startMove(ctx, controller, m.shard, m.destination)
+		})
 		if err != nil {
 			return err
 		}
@@ -198,21 +199,6 @@ func (r *moveScenario) chooseMoves(ctx context.Context, random *rand.Rand) (move
 	moves = moves[:min(count, len(moves))]
 	slices.Reverse(moves) // the fault is aimed at the last one
 	return moves, err
-}
-
-func (d *deployment) startMove(ctx context.Context, via *node, m move) error {
-	s := m.shard
-	payload, err := json.Marshal(apitypes.MoveRequest{
-		TenantID: s.TenantID, Namespace: s.Namespace, Stream: s.Stream, Shard: new(int64(s.Shard)), Kind: &s.Kind,
-		Destination: m.destination.name,
-	})
-	if err == nil {
-		_, err = d.request(ctx, http.MethodPost, via.ip+apiPort, "/v1/shard-moves", payload)
-	}
-	if err != nil && strings.Contains(err.Error(), "already_") {
-		return nil // an earlier attempt succeeded
-	}
-	return err
 }
 
 // disrupt waits until m reaches f's step, injects the fault and ends it.

@@ -2,8 +2,11 @@ package cluster
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
+	"strings"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 )
@@ -34,4 +37,18 @@ func (d *deployment) controllerLeader(ctx context.Context) (*node, error) {
 		}
 	}
 	return nil, errors.Join(err, errors.New("the controllers have no leader"))
+}
+
+func (d *deployment) startMove(ctx context.Context, via *node, s apitypes.ShardName, destination *node) error {
+	payload, err := json.Marshal(apitypes.MoveRequest{
+		TenantID: s.TenantID, Namespace: s.Namespace, Stream: s.Stream, Shard: new(int64(s.Shard)), Kind: &s.Kind,
+		Destination: destination.name,
+	})
+	if err == nil {
+		_, err = d.request(ctx, http.MethodPost, via.ip+apiPort, "/v1/shard-moves", payload)
+	}
+	if err != nil && strings.Contains(err.Error(), "already_") {
+		return nil // an earlier attempt succeeded
+	}
+	return err
 }

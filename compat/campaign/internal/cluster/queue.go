@@ -168,7 +168,7 @@ func (w *queueWorkload) finish(ctx context.Context) (string, error) {
 			var offsets []int64
 			for _, l := range deadLetters {
 				offsets = append(offsets, l.Offset)
-				// There is none if only share consumers had the job, or if it failed before an upgrade was finalized.
+				// There is none if only share consumers had the job.
 				if f := l.LastFailure; f != nil && f.Error != jobError(l.Offset, f.Attempt).Error() {
 					return fmt.Errorf("shard %d: dead letter %d has the failure %+v", shard, l.Offset, f)
 				} else if f != nil {

@@ -66,18 +66,16 @@ func (w *idWorkload) start(ctx context.Context, d *deployment) (err error) {
 	if err := d.alterTopics(ctx, nil, configs, w.name); err != nil {
 		return err
 	}
-	// A node ignores Idempotency-Key until it has learned of the metadata version, but rejects an explicit ID.
-	for _, addr := range w.api {
-		err := await(ctx, "record IDs on "+addr, func(ctx context.Context) error {
-			ack, err := w.sendBatch(ctx, harness.HTTPAPI{addr}, "0", w.keyOf(0))
-			if err == nil {
-				w.checker.ack(0, ack)
-			}
-			return err
-		})
-		if err != nil {
-			return err
+	// The first round repeats this ID.
+	err = await(ctx, "the first ID", func(ctx context.Context) error {
+		ack, err := w.sendBatch(ctx, w.api, "0", w.keyOf(0))
+		if err == nil {
+			w.checker.ack(0, ack)
 		}
+		return err
+	})
+	if err != nil {
+		return err
 	}
 	if w.native, err = d.dialNative(ctx, d.nodes[0]); err != nil {
 		return err

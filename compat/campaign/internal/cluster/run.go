@@ -22,6 +22,7 @@ type runner struct {
 	*deployment
 	workloads map[string]workload
 	summaries []string
+	pauses    pauseLog
 	// strictLogs makes an error in a node's log a failure.
 	strictLogs bool
 }
@@ -71,6 +72,8 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 		})
 		return r.execute(ctx, r, workloads)
 	}
+	o = clusterThirds.choose(o)
+	r.o = o
 	tiered, err := regexp.MatchString(o.Workloads, tieredStream)
 	if err != nil {
 		return campaign.Result{}, err
@@ -81,7 +84,7 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 	// Only the source can be built with an adjustable clock.
 	prebuilt := os.Getenv("FELIX_BIN") != ""
 	stepsClock := func(f fault) bool { return strings.HasPrefix(f.name, clockPrefix) }
-	for _, f := range faults {
+	for _, f := range dealFaults(o.Seed) {
 		selects := func(part string) bool { return strings.Contains(f.name, part) }
 		switch {
 		case !slices.ContainsFunc(strings.Split(o.Only, ","), selects):
@@ -93,14 +96,23 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 		}
 	}
 	if len(r.faults) == 0 {
-		return campaign.Result{}, errors.New("-only must match a fault that can run")
+		return campaign.Result{}, errors.New("-only must match a fault that can run with these workloads and this fsync mode")
 	}
+	r.useDeck(r.faults)
 	if slices.ContainsFunc(r.faults, stepsClock) {
 		if r.binary, err = buildWithAdjustableClock(ctx, o.Out); err != nil {
 			return campaign.Result{}, err
 		}
 	}
-	return r.execute(ctx, r, withVersion3Workloads(newWorkloads(o.Nodes)))
+	return r.execute(ctx, r, withIDsAndSchedules(newWorkloads(o.Nodes)))
+}
+
+// dealFaults returns all faults in the order of a run's first deck. The seeds 3k, 3k+1 and 3k+2 start at different
+// thirds of the same order, so three short runs with those seeds do not repeat each other's faults.
+func dealFaults(seed uint64) []fault {
+	deck := shuffled(rand.New(rand.NewPCG(seed/3, 0)), faults)
+	start := int(seed%3) * len(deck) / 3
+	return slices.Concat(deck[start:], deck[:start])
 }
 
 // execute plays s under the given load. It first replaces the process with a copy that runs in private namespaces.
@@ -110,17 +122,22 @@ func (r *runner) execute(ctx context.Context, s scenario, all map[string]workloa
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	go r.pauses.pressure.watch(ctx)
 	err := r.run(ctx, s, all)
 	if r.strictLogs {
 		err = errors.Join(err, r.checkLogs())
 	}
-	summary := strings.Join(append([]string{s.summary()}, r.summaries...), "; ")
+	summary := strings.Join(slices.Concat([]string{s.summary()}, r.pauses.summary(), r.summaries), "; ")
 	result := campaign.Result{Summary: summary, Violations: r.violations()}
 	if ctx.Err() == nil && (err != nil || len(result.Violations) > 0) {
 		if errors.Is(err, campaign.ErrViolated) && !r.strictLogs {
 			err = nil
 		}
-		return result, errors.Join(err, r.saveEvidence(ctx), r.close())
+		return result, errors.Join(err, r.saveEvidence(ctx), r.close(), r.pauses.save(r.dir))
+	}
+	if r.pauses.longest.length > longPause {
+		logf("a pause took more than %v, so the logs stay in %s", longPause, r.dir)
+		return result, errors.Join(r.close(), r.pauses.save(r.dir), removeAllButLogs(r.dir))
 	}
 	return result, errors.Join(r.close(), os.RemoveAll(r.dir))
 }
@@ -130,13 +147,16 @@ func (r *runner) run(ctx context.Context, s scenario, all map[string]workload) e
 	if err != nil {
 		return err
 	}
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return !selected.MatchString(name) })
+	if len(names) < len(all) {
+		list := fmt.Sprintf("%d of %d workloads (%s)", len(names), len(all), strings.Join(names, ", "))
+		logf("%s", list)
+		r.summaries = append(r.summaries, list)
+	}
 	if err := r.open(ctx); err != nil {
 		return err
 	}
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if !selected.MatchString(name) {
-			continue
-		}
+	for _, name := range names {
 		if err := all[name].start(ctx, r.deployment); err != nil {
 			return fmt.Errorf("start workload %s: %w", name, err)
 		}
@@ -186,13 +206,18 @@ func (r *faultScenario) play(ctx context.Context) error {
 	return nil
 }
 
+// useDeck makes deck the next faults to draw. Later decks omit the slow faults.
+func (r *faultScenario) useDeck(deck []fault) {
+	r.deck = deck
+	if quick := slices.DeleteFunc(slices.Clone(r.faults), func(f fault) bool { return f.slow }); len(quick) > 0 {
+		r.faults = quick
+	}
+}
+
 // draw returns the faults of one round. On five nodes, half of the rounds add a second fault that destroys no data.
 func (r *faultScenario) draw(random *rand.Rand) []fault {
 	if len(r.deck) == 0 {
-		r.deck = shuffled(random, r.faults)
-		if quick := slices.DeleteFunc(slices.Clone(r.faults), func(f fault) bool { return f.slow }); len(quick) > 0 {
-			r.faults = quick
-		}
+		r.useDeck(shuffled(random, r.faults))
 	}
 	first := r.deck[0]
 	r.deck = r.deck[1:]
@@ -269,7 +294,7 @@ func (r *faultScenario) round(ctx context.Context, random *rand.Rand) error {
 			return errors.Join(r.checkAlive(), err)
 		}
 		r.failovers = append(r.failovers, time.Since(probed))
-		logf("  writable after %d ms", time.Since(probed).Milliseconds())
+		r.pauses.record("writes during "+first.name, time.Now(), time.Since(probed))
 	}
 	err := harness.Sleep(ctx, duration-time.Since(injected))
 	if !brief {
@@ -289,7 +314,8 @@ func (r *faultScenario) round(ctx context.Context, random *rand.Rand) error {
 		return err
 	}
 	r.recoveries = append(r.recoveries, time.Since(healed))
-	logf("  recovered %d ms after the fault ended", time.Since(healed).Milliseconds())
+	logf("  recovered %d ms after the fault ended, %s", time.Since(healed).Milliseconds(),
+		r.pauses.pressure.describe(healed, time.Now()))
 	if first.after != nil {
 		return first.after(ctx, targetOf(0))
 	}

@@ -13,57 +13,14 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
 	"github.com/felixlog/felix/compat/harness"
-	"github.com/felixlog/felix/internal/ids"
 )
 
 // The workloads in this file can run for any time, because everything that they store is soon deleted.
-
-// steadyRetention exceeds recoveryTimeout, so no record is deleted before its reader has it.
-const steadyRetention = "90000"
-
-// createExpiringTopic creates a topic with short segments, and with configs.
-func (d *deployment) createExpiringTopic(ctx context.Context, name string, configs map[string]string) error {
-	all := map[string]string{"segment.ms": "5000", "retention.ms": steadyRetention}
-	maps.Copy(all, configs)
-	if err := d.createTopic(ctx, name, streamShards, d.voters()); err != nil {
-		return err
-	}
-	return errors.Join(d.alterTopics(ctx, nil, all, name), d.allowExpiry(ctx, name))
-}
-
-// allowExpiry lets the replicas of a topic differ in their start.
-func (d *deployment) allowExpiry(ctx context.Context, name string) error {
-	cl, err := d.dialKafka()
-	if err != nil {
-		return err
-	}
-	defer cl.Close()
-	return await(ctx, "the ID of "+name, func(ctx context.Context) error {
-		topics, err := kadm.NewClient(cl).ListTopics(ctx, name)
-		if err = errors.Join(err, topics.Error()); err == nil {
-			d.replicas.expiring = append(d.replicas.expiring, ids.TopicID(topics[name].ID).String())
-		}
-		return err
-	})
-}
-
-func deleteTopics(ctx context.Context, admin *kadm.Client, names ...string) error {
-	return await(ctx, fmt.Sprint("the deletion of ", names), func(ctx context.Context) error {
-		deleted, err := admin.DeleteTopics(ctx, names...)
-		for _, d := range deleted {
-			if !errors.Is(d.Err, kerr.UnknownTopicOrPartition) { // an earlier attempt has succeeded
-				err = errors.Join(err, d.Err)
-			}
-		}
-		return err
-	})
-}
 
 // steadyWorkload writes numbered records to an expiring, a compacted, a tiered and a mirrored topic. A live reader must get
 // each number once and in order.

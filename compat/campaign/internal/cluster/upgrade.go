@@ -1,14 +1,12 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,31 +14,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
 	"github.com/felixlog/felix/compat/harness"
-	"github.com/felixlog/felix/metadata"
 )
-
-// The last two metadata versions. The previous release has one of them.
-var (
-	previousVersion = (metadata.MetadataLatest - 1).FeatureName()
-	currentVersion  = metadata.MetadataLatest.FeatureName()
-	finalizeCommand = "features finalize " + currentVersion
-)
-
-// newConfigCommand sets a topic config that requires currentVersion.
-const (
-	limitedTopic     = "limited"
-	newConfigCommand = "topic set " + limitedTopic + " --set felix.retention.jobs.bytes=0 --yes"
-)
-
-// uncheckedTopic gets the writes whose IDs must be ignored, and the schedules that must be rejected.
-const uncheckedTopic = "unchecked"
 
 // maxElections limits the restarts after which a given release must lead the controllers. Each has an even chance.
 const maxElections = 15
@@ -51,6 +29,7 @@ type upgradeScenario struct {
 	previous, current string // server binaries
 	state, backedUp   idleState
 	logins            logins
+	writer            probeWriter
 	from              string // the version of the previous binary
 	finalized         bool   // the previous release already has currentVersion
 	restarts          int
@@ -65,35 +44,37 @@ func RunUpgrade(ctx context.Context, o campaign.Options) (campaign.Result, error
 	if err != nil {
 		return campaign.Result{}, err
 	}
-	r := &upgradeScenario{runner: newRunner(o, layout{hosts: 4, initial: 4, controllers: 3})}
+	r := &upgradeScenario{runner: newRunner(upgradeThirds.choose(o), layout{hosts: 4, initial: 4, controllers: 3})}
 	r.previous, r.current = previous, campaign.FelixBinary()
 	r.binary, r.ctl, r.replicas.factors = previous, previous+"ctl", []int{1, 3}
 	r.store, r.env = &objectStore{}, []string{allowProviderEnv}
 	mirror := &mirrorWorkload{}
 	defer mirror.stopSource()
-	workloads := newMoveWorkloads()
-	workloads["mirror"], workloads[tieredStream] = mirror, newTieredWorkload()
-	workloads["queue"] = &queueWorkload{shareConsumers: 2}
-	workloads["cancel"] = &cancelWorkload{}
 	version, err := exec.CommandContext(ctx, previous, "--version").Output()
 	if err != nil {
 		return campaign.Result{}, err
 	}
 	r.from = lastLine(string(version))
-	return r.execute(ctx, r, workloads)
+	return r.execute(ctx, r, newUpgradeWorkloads(mirror))
 }
 
-// previousRelease returns the server binary that an upgrade starts from.
-func previousRelease(ctx context.Context, o campaign.Options) (string, error) {
-	if o.Previous != "" {
-		return filepath.Abs(o.Previous)
-	}
-	return harness.PreviousRelease(ctx)
+// upgradeThirds divides the workloads so that each third costs about the same CPU time.
+var upgradeThirds = thirds{
+	{"quorum", "ids", "queue", "watch", "owners"},
+	{"mirror", "schedules", "cache", unreplicated, "offsets"},
+	{tieredStream, "transfer", "cancel", "ids-compacted", "leader"},
+}
+
+func newUpgradeWorkloads(mirror *mirrorWorkload) map[string]workload {
+	workloads := withIDsAndSchedules(newMoveWorkloads())
+	workloads["mirror"], workloads[tieredStream] = mirror, newTieredWorkload()
+	workloads["queue"] = &queueWorkload{shareConsumers: 2}
+	workloads["cancel"] = &cancelWorkload{}
+	return workloads
 }
 
 func (r *upgradeScenario) play(ctx context.Context) error {
-	err := errors.Join(r.state.create(ctx, r.deployment), r.createTopic(ctx, limitedTopic, 1, 3),
-		r.createTopic(ctx, uncheckedTopic, 1, 3), r.logins.startProvider(ctx, r.deployment))
+	err := errors.Join(r.state.create(ctx, r.deployment), r.logins.startProvider(ctx, r.deployment))
 	if err == nil {
 		err = r.logins.add(ctx, r.deployment, r.nodes[0])
 	}
@@ -104,6 +85,10 @@ func (r *upgradeScenario) play(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := r.writer.start(ctx, r.deployment); err != nil {
+		return err
+	}
+	defer r.writer.stop()
 	for _, stage := range stages {
 		err := stage.run(ctx)
 		if err == nil {
@@ -112,10 +97,17 @@ func (r *upgradeScenario) play(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", stage.name, err)
 		}
+		r.recordPause("the rest of the " + stage.name + " stage")
 		r.passed = append(r.passed, stage.name)
 		logf("passed: %s", stage.name)
 	}
 	return nil
+}
+
+// recordPause records the longest pause of the probe writer since the previous call.
+func (r *upgradeScenario) recordPause(during string) {
+	p := r.writer.pauses.take(time.Now())[producerRole]
+	r.pauses.record("writes during "+during, p.end, p.length)
 }
 
 type upgradeStage struct {
@@ -130,14 +122,10 @@ func (r *upgradeScenario) stages(ctx context.Context) ([]upgradeStage, error) {
 	}
 	r.finalized = slices.Contains(features.Enabled, currentVersion)
 	stages := []upgradeStage{
-		{"backup", r.backUp}, {"upgrade", r.upgrade}, {"rollback", r.rollBack}, {"second upgrade", r.upgrade},
+		{"backup", r.backUp}, {"upgrade", r.upgrade}, {"rollback", r.rollBack}, {"second upgrade", r.upgradeAgain},
 	}
 	if !r.finalized {
-		stages = append(stages, upgradeStage{"finalize", r.finalize})
-	}
-	stages = append(stages, upgradeStage{"new features", r.startVersion3Workloads})
-	if !r.finalized {
-		stages = append(stages, upgradeStage{"downgrade rejected", r.rejectDowngrades})
+		stages = append(stages, upgradeStage{"finalize", r.finalize}, upgradeStage{"downgrade rejected", r.rejectDowngrades})
 	}
 	return append(stages, upgradeStage{"commit", r.state.commit}, upgradeStage{"restore", r.restore}), nil
 }
@@ -161,6 +149,16 @@ func (r *upgradeScenario) backUp(ctx context.Context) error {
 func (r *upgradeScenario) upgrade(ctx context.Context) error {
 	r.ctl = r.current + "ctl"
 	return r.roll(ctx, r.current, (*node).terminate, (*node).terminate)
+}
+
+// upgradeAgain does not stop halfway, because the first upgrade has tested the same mixed cluster.
+func (r *upgradeScenario) upgradeAgain(ctx context.Context) error {
+	for _, n := range r.nodes {
+		if err := r.restart(ctx, n, (*node).terminate, r.current); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // rollBack kills every second node, so that the previous release also recovers from a crash of the current one.
@@ -202,26 +200,17 @@ func (r *upgradeScenario) running(binary string) []*node {
 // restart does not wait for the clients either.
 func (r *upgradeScenario) restart(ctx context.Context, n *node, stop func(*node) error, binary string) error {
 	logf("restarting %s with the %s release", n.name, r.release(binary))
-	mayStopSlowly := n.binary == r.previous && strings.HasPrefix(r.from, "felix 0.3.0")
 	if err := stop(n); err != nil {
-		if !mayStopSlowly || !isSlowStop(err) {
-			return err
-		}
-		logf("  accepted from the previous release: %s", lastLine(err.Error()))
+		return err
 	}
 	n.binary = binary
 	r.restarts++
 	if err := n.start(); err != nil {
 		return err
 	}
-	return r.waitUntilHealthy(ctx, n)
-}
-
-// isSlowStop reports whether err is the fault of 0.3.0 that the upgrade guide describes for a mirror of transactions.
-func isSlowStop(err error) bool {
-	last := lastLine(err.Error())
-	return strings.Contains(err.Error(), "exited with code 1:") && strings.HasPrefix(last, "felix: close ") &&
-		strings.HasSuffix(last, context.DeadlineExceeded.Error())
+	err := r.waitUntilHealthy(ctx, n)
+	r.recordPause("the restart of " + n.name)
+	return err
 }
 
 // leadWith makes nodes that run binary lead the controllers and all shards, and uses the cluster in that state.
@@ -229,7 +218,7 @@ func (r *upgradeScenario) leadWith(ctx context.Context, binary string) error {
 	if err := r.electController(ctx, binary); err != nil {
 		return err
 	}
-	if err := r.checkGates(ctx); err != nil {
+	if err := r.rejectFinalizing(ctx); err != nil {
 		return err
 	}
 	moved := func(ctx context.Context) error { return r.moveLeaders(ctx, binary) }
@@ -237,6 +226,7 @@ func (r *upgradeScenario) leadWith(ctx context.Context, binary string) error {
 		return err
 	}
 	logf("the %s release leads the controllers and all shards", r.release(binary))
+	r.recordPause("the moves")
 	for _, n := range r.nodes {
 		_, err := r.felixctlOn(ctx, n, fmt.Sprintf("topic create topic-%d --replicas 3", len(r.state.users)))
 		if err := errors.Join(err, r.state.addUser(ctx, r.deployment, n)); err != nil {
@@ -282,24 +272,16 @@ func (r *upgradeScenario) moveLeaders(ctx context.Context, binary string) error 
 		}
 		// Prefer a node that has a replica. An unreplicated shard is copied from one release to the other.
 		i := slices.IndexFunc(candidates, func(n *node) bool { return slices.Contains(a.Replicas, n.name) })
-		m := move{shard: a.ShardName, destination: candidates[max(i, 0)]}
-		err = errors.Join(err, fmt.Errorf("not moved yet: %+v", a), r.startMove(ctx, r.nodes[0], m))
+		destination := candidates[max(i, 0)]
+		err = errors.Join(err, fmt.Errorf("not moved yet: %+v", a), r.startMove(ctx, r.nodes[0], a.ShardName, destination))
 	}
 	return err
 }
 
-// checkGates requires a mixed cluster to reject what the previous release cannot read.
-func (r *upgradeScenario) checkGates(ctx context.Context) error {
+// rejectFinalizing requires every node of a mixed cluster to reject the command that finalizes currentVersion.
+func (r *upgradeScenario) rejectFinalizing(ctx context.Context) error {
 	if r.finalized {
 		return nil
-	}
-	for _, n := range r.running(r.current) {
-		if err := r.expectRejection(ctx, n, newConfigCommand, "felixctl "+finalizeCommand); err != nil {
-			return err
-		}
-		if err := errors.Join(r.expectNoIDs(ctx, n), r.expectNoSchedules(ctx, n)); err != nil {
-			return err
-		}
 	}
 	for _, n := range r.nodes {
 		// A node of the previous release that does not relay the request does not know the version.
@@ -307,65 +289,6 @@ func (r *upgradeScenario) checkGates(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-	}
-	return nil
-}
-
-// expectNoIDs requires n to reject an explicit record ID, and to store a write with Idempotency-Key and a timestamp in
-// the way of the previous release, which may lead the partition.
-func (r *upgradeScenario) expectNoIDs(ctx context.Context, n *node) error {
-	api, request := harness.HTTPAPI{n.ip + httpPort}, "POST /topics/"+uncheckedTopic+"/batch"
-	return await(ctx, "a write without an ID through "+n.name, func(ctx context.Context) error {
-		response, _, err := api.Do(ctx, request, http.Header{"Idempotency-Key": {"a"}}, []byte(`{"records":[{"timestamp_ms":1}]}`))
-		if err != nil {
-			return err
-		}
-		_, _, err = api.Do(ctx, request, nil, []byte(`{"records":[{"id":"a"}]}`))
-		failure, responded := errors.AsType[*harness.HTTPError](err)
-		if strings.Contains(string(response), "duplicate") || !responded || failure.Status != http.StatusBadRequest {
-			return permanentError{fmt.Errorf("%s used an ID before the version was finalized: %s, %w", n.name, response, err)}
-		}
-		return nil
-	})
-}
-
-// expectNoSchedules requires n to reject a schedule, with a message that names the remedy.
-func (r *upgradeScenario) expectNoSchedules(ctx context.Context, n *node) error {
-	api, request := harness.HTTPAPI{n.ip + httpPort}, "PUT /topics/"+uncheckedTopic+"/schedules/early"
-	return await(ctx, "the rejection of a schedule by "+n.name, func(ctx context.Context) error {
-		response, _, err := api.Do(ctx, request, nil, []byte(`{"every_ms":1000,"value":"a"}`))
-		if err == nil {
-			return permanentError{fmt.Errorf("%s set a schedule before the version was finalized: %s", n.name, response)}
-		}
-		failure, responded := errors.AsType[*harness.HTTPError](err)
-		if !responded || failure.Status != http.StatusBadRequest || !strings.Contains(failure.Message, finalizeCommand) {
-			return err
-		}
-		logf("  %s: %s", n.name, failure.Message)
-		return nil
-	})
-}
-
-// startVersion3Workloads adds record IDs and schedules, which then run through the remaining restarts. They replace
-// the mirror and the tiered topic, because two cores cannot carry all of them.
-func (r *upgradeScenario) startVersion3Workloads(ctx context.Context) error {
-	for _, name := range []string{"mirror", tieredStream} {
-		if r.workloads[name] == nil {
-			continue
-		}
-		if err := r.finishWorkload(ctx, name); err != nil {
-			return err
-		}
-		if len(r.violations()) > 0 {
-			return campaign.ErrViolated
-		}
-		delete(r.workloads, name)
-	}
-	for name, w := range newVersion3Workloads() {
-		if err := w.start(ctx, r.deployment); err != nil {
-			return err
-		}
-		r.workloads[name] = w
 	}
 	return nil
 }
@@ -385,56 +308,37 @@ func (r *upgradeScenario) expectRejection(ctx context.Context, n *node, line str
 	})
 }
 
-func lastLine(text string) string {
-	text = strings.TrimSpace(text)
-	return text[strings.LastIndex(text, "\n")+1:]
+func (r *upgradeScenario) finalize(ctx context.Context) error {
+	return finalizeVersion(ctx, r.deployment)
 }
 
-// finalize requires that the new config works once the operator has finalized its version, and not earlier. Until then,
-// its default keeps an expired job.
-func (r *upgradeScenario) finalize(ctx context.Context) error {
-	cl, err := r.dialKafka(kgo.DefaultProduceTopic(limitedTopic))
-	if err != nil {
+// finalizeVersion requires that no node has enabled currentVersion by itself, and that all do so on the operator's
+// command.
+func finalizeVersion(ctx context.Context, d *deployment) error {
+	if err := awaitVersion(ctx, d, false); err != nil {
 		return err
 	}
-	defer cl.Close()
-	err = await(ctx, "the queue", func(ctx context.Context) error {
-		native, err := r.dialNative(ctx, r.nodes[0])
-		if err != nil {
-			return err
-		}
-		_, err = native.Queue(client.Stream{Name: limitedTopic}, "g").Create(ctx, 0, client.Earliest())
-		return errors.Join(err, native.Close())
-	})
-	if err != nil {
+	if err := d.felixctl(ctx, "%s --yes", finalizeCommand); err != nil {
 		return err
 	}
-	if err := cl.ProduceSync(ctx, &kgo.Record{Timestamp: time.Now().AddDate(0, 0, -8)}).FirstErr(); err != nil {
-		return err
-	}
-	awaitStart := func(want int64) error {
-		return await(ctx, "the log start offset", func(ctx context.Context) error {
-			starts, err := kadm.NewClient(cl).ListStartOffsets(ctx, limitedTopic)
-			if got, _ := starts.Lookup(limitedTopic, 0); err == nil && got.Offset != want {
-				err = fmt.Errorf("got %+v, want offset %d", got, want)
+	return awaitVersion(ctx, d, true)
+}
+
+// awaitVersion waits until every node reports currentVersion if finalized is set, and otherwise previousVersion.
+func awaitVersion(ctx context.Context, d *deployment, finalized bool) error {
+	return await(ctx, "the metadata version", func(ctx context.Context) error {
+		for _, n := range d.nodes {
+			var features apitypes.Features
+			if err := d.getJSON(ctx, n, "/v1/fleet/features", &features); err != nil {
+				return err
 			}
-			return err
-		})
-	}
-	const retentionChecks = 3 * time.Second
-	if err := cmp.Or(harness.Sleep(ctx, retentionChecks), awaitStart(0)); err != nil {
-		return err
-	}
-	if err := r.expectRejection(ctx, r.nodes[0], newConfigCommand, "felixctl "+finalizeCommand); err != nil {
-		return err
-	}
-	if err := r.expectNoSchedules(ctx, r.nodes[0]); err != nil {
-		return err
-	}
-	if err := errors.Join(r.felixctl(ctx, "%s --yes", finalizeCommand), r.felixctl(ctx, newConfigCommand)); err != nil {
-		return err
-	}
-	return awaitStart(1)
+			enabled := features.Enabled
+			if !slices.Contains(enabled, previousVersion) || slices.Contains(enabled, currentVersion) != finalized {
+				return fmt.Errorf("%s has the features %q; want %s among them: %t", n.name, enabled, currentVersion, finalized)
+			}
+		}
+		return nil
+	})
 }
 
 // rejectDowngrades tries the previous release on the broker, which stores no metadata log, and on a controller.
@@ -507,7 +411,8 @@ func changedFiles(before, after fileHashes) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(path string) bool { return before[path] == after[path] })
 }
 
-// restore restores the previous release's backup to a standalone node with the current release.
+// restore restores the previous release's backup to a standalone node with the current release. It then finalizes
+// that node, whose metadata also records the restore, and restarts it.
 func (r *upgradeScenario) restore(ctx context.Context) (err error) {
 	n := &node{host: host{name: "restored", ip: subnet + "9"}, dir: filepath.Join(r.dir, "restored"), binary: r.current}
 	d := &deployment{dir: n.dir, ctl: r.ctl, all: []*node{n}, nodes: []*node{n}}
@@ -527,16 +432,34 @@ func (r *upgradeScenario) restore(ctx context.Context) (err error) {
 	if err := d.awaitReady(ctx, n); err != nil {
 		return err
 	}
-	var features apitypes.Features
-	err = d.getJSON(ctx, n, "/v1/fleet/features", &features)
-	if !slices.Contains(features.Enabled, previousVersion) || slices.Contains(features.Enabled, currentVersion) != r.finalized {
-		return errors.Join(err, fmt.Errorf("want the backup's metadata version, got %q", features.Enabled))
+	if err := awaitVersion(ctx, d, r.finalized); err != nil {
+		return fmt.Errorf("want the backup's version: %w", err)
 	}
-	c, err := d.dialNative(ctx, n)
+	if err := r.checkRestored(ctx, d); err != nil || r.finalized {
+		return err
+	}
+	if err := finalizeVersion(ctx, d); err != nil {
+		return err
+	}
+	if err := errors.Join(n.terminate(), n.start()); err != nil {
+		return err
+	}
+	if err := awaitVersion(ctx, d, true); err != nil {
+		return err
+	}
+	return r.checkRestored(ctx, d)
+}
+
+// checkRestored requires the only node of d to have the state of the backup.
+func (r *upgradeScenario) checkRestored(ctx context.Context, d *deployment) error {
+	if err := d.awaitReady(ctx, d.nodes[0]); err != nil {
+		return err
+	}
+	c, err := d.dialNative(ctx, d.nodes[0])
 	if err != nil {
 		return err
 	}
-	d.clients = append(d.clients, c)
+	d.clients = []*client.Client{c}
 	return errors.Join(r.backedUp.check(ctx, d), c.Close())
 }
 

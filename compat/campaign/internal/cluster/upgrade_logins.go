@@ -65,14 +65,6 @@ func (l *logins) startProvider(ctx context.Context, d *deployment) error {
 	)
 }
 
-func (d *deployment) postJSON(ctx context.Context, n *node, path string, body any) error {
-	payload, err := json.Marshal(body)
-	if err == nil {
-		_, err = d.request(ctx, http.MethodPost, n.ip+apiPort, path, payload)
-	}
-	return err
-}
-
 // callAs sends a request to the control API of n. It returns the token in the response, if there is one.
 func callAs(ctx context.Context, n *node, bearer, request, body string) (token apitypes.Token, _ error) {
 	header := http.Header{"Authorization": {"Bearer " + bearer}, "Content-Type": {"application/json"}, "Connection": {"close"}}

@@ -39,6 +39,8 @@ var (
 type idleState struct {
 	users   []scram.Auth
 	schemas []sr.SubjectSchema
+	// validValue has the schema ID that idleValidatedTopic requires.
+	validValue []byte
 
 	producer    *kgo.Client
 	transaction transferState // transferInDoubt while it is open
@@ -47,6 +49,7 @@ type idleState struct {
 func (s *idleState) create(ctx context.Context, d *deployment) error {
 	for _, step := range []func(context.Context, *deployment) error{
 		createIdleQueue, createIdleGroups, createIdleCache, createIdleTieredTopic, s.beginTransaction, s.addSchema,
+		configureIdleQueues, createIdleID, s.createValidatedTopic,
 	} {
 		if err := step(ctx, d); err != nil {
 			return err
@@ -80,7 +83,8 @@ func createIdleQueue(ctx context.Context, d *deployment) error {
 	if len(jobs) != len(idleJobs)-1 {
 		return errors.Join(err, fmt.Errorf("want all jobs that are due, got %+v", jobs))
 	}
-	return errors.Join(q.Ack(ctx, jobs[0]), q.DeadLetter(ctx, jobs[1]), q.Nack(ctx, jobs[2], time.Hour), p.Close(ctx))
+	return errors.Join(q.Ack(ctx, jobs[0]), q.Reject(ctx, jobs[1], errors.New(idleName)),
+		q.Nack(ctx, jobs[2], time.Hour), p.Close(ctx))
 }
 
 // createIdleGroups reads the topic in a group of each protocol, and commits its end offset.
@@ -164,10 +168,6 @@ func (s *idleState) commit(ctx context.Context) error {
 	return s.producer.EndTransaction(ctx, kgo.TryCommit)
 }
 
-func dialRegistry(n *node) (*sr.Client, error) {
-	return sr.NewClient(sr.URLs("http://" + n.ip + schemaPort))
-}
-
 func (s *idleState) addSchema(ctx context.Context, d *deployment) error {
 	registry, err := dialRegistry(d.nodes[len(s.schemas)%len(d.nodes)])
 	if err != nil {
@@ -207,7 +207,8 @@ func (s *idleState) check(ctx context.Context, d *deployment) error {
 	return await(ctx, "the idle state", func(ctx context.Context) error {
 		return errors.Join(checkValues(ctx, native, idleName, idleJobs), checkIdleQueue(ctx, native),
 			checkIdleGroups(ctx, admin), checkIdleCache(ctx, native), s.checkTransaction(ctx, admin, native),
-			checkValues(ctx, native, idleTieredTopic, idleJobs), s.checkSchemas(ctx, d), s.checkUsers(ctx, d))
+			checkValues(ctx, native, idleTieredTopic, idleJobs), s.checkSchemas(ctx, d), s.checkUsers(ctx, d),
+			checkDeletedQueue(ctx, native), s.checkThroughEachNode(ctx, d))
 	})
 }
 
@@ -239,6 +240,8 @@ func checkIdleQueue(ctx context.Context, c *client.Client) error {
 		return err
 	case len(dead) != 1 || dead[0].Offset != 1 || dead[0].Reason != "rejected":
 		return fmt.Errorf("want job 1 as the only dead letter, got %+v", dead)
+	case dead[0].LastFailure == nil || dead[0].LastFailure.Error != idleName:
+		return fmt.Errorf("the dead letter has the failure %+v", dead[0].LastFailure)
 	case info.Position != 2 || info.Lag != 2 || info.Waiting == 0:
 		return fmt.Errorf("want a postponed and a delayed job, got %+v", info)
 	}

@@ -30,7 +30,14 @@ type roundWorkload interface {
 	surround(ctx context.Context, round func() error) error
 }
 
-// newWorkloads returns all workloads by name.
+// clusterThirds divides the workloads of the cluster campaign so that each third costs about the same CPU time.
+var clusterThirds = thirds{
+	{"quorum", "ids", "offsets", "growth", lockCache, "default-cache", "compaction-leader", "retention-quorum"},
+	{tieredStream, "leader", "cache", "ordered", "owners", "default-topic", "compaction-quorum"},
+	{"transfer", "schedules", "queue", "rf2", "ids-compacted", "default-stream", "retention-leader"},
+}
+
+// newWorkloads returns the workloads of the cluster campaign by name, except for those of withIDsAndSchedules.
 func newWorkloads(nodes int) map[string]workload {
 	return map[string]workload{
 		"quorum": &streamWorkload{
@@ -75,18 +82,11 @@ func newMoveWorkloads() map[string]workload {
 	}
 }
 
-// newVersion3Workloads returns the workloads that need metadata version 3.
-func newVersion3Workloads() map[string]workload {
-	return map[string]workload{
-		"ids":           &idWorkload{name: "ids"},
-		"ids-compacted": &idWorkload{name: "ids-compacted", compacted: true},
-		"schedules":     &scheduleWorkload{},
-	}
-}
-
-// withVersion3Workloads adds those to workloads, and returns it.
-func withVersion3Workloads(workloads map[string]workload) map[string]workload {
-	maps.Copy(workloads, newVersion3Workloads())
+// withIDsAndSchedules adds the workloads of record IDs and schedules to workloads, and returns it.
+func withIDsAndSchedules(workloads map[string]workload) map[string]workload {
+	workloads["ids"] = &idWorkload{name: "ids"}
+	workloads["ids-compacted"] = &idWorkload{name: "ids-compacted", compacted: true}
+	workloads["schedules"] = &scheduleWorkload{}
 	return workloads
 }
 

@@ -173,11 +173,6 @@ var mutants = []mutant{
 		test: "NoPartOfTheMajority",
 	},
 	{
-		name: "withdrawal: precedes metadata version 3", file: "replica/withdrawal.go",
-		correct: "< metadata.MetadataV3", faulty: "< metadata.MetadataV2",
-		test: "OnlyFromMetadataVersion3",
-	},
-	{
 		name: "withdrawal: a fence needs no majority of responses", file: "replica/fence.go",
 		correct: " && l.recorded.withdrawn && s.hasMajority()", faulty: " && l.recorded.withdrawn",
 		test: "DoesNotReplaceTheResponses",
@@ -518,42 +513,42 @@ var mutants = []mutant{
 	{
 		name: "cache skips the read barrier", file: "cache/table.go",
 		correct: "tx.Confirm(reply)", faulty: "reply(nil)",
-		pkg: brokerPackage, test: cacheTest,
+		pkg: BrokerPackage, test: cacheTest,
 	},
 	{
 		name: "cache keeps a transaction's writes after a failed condition", file: "cache/execute.go",
 		correct: "e.writes, e.resultBytes, e.loader.wanted = nil, 0, nil", faulty: "e.resultBytes, e.loader.wanted = 0, nil",
-		pkg: brokerPackage, test: cacheTest,
+		pkg: BrokerPackage, test: cacheTest,
 	},
 	{
 		name: "cache versions decrease after a failover", file: "cache/machine.go",
 		correct: "uint64(m.term.FirstEpoch())<<32", faulty: "uint64(1<<20-m.term.FirstEpoch())<<32",
-		pkg: brokerPackage, test: cacheTest,
+		pkg: BrokerPackage, test: cacheTest,
 	},
 	{
 		name: "queue responds before the commit", file: "groups/queue/service.go",
 		correct: "m.tx.Reply(func(err error) { result <- err })", faulty: "result <- nil",
-		pkg: brokerPackage, test: cacheTest,
+		pkg: BrokerPackage, test: cacheTest,
 	},
 	{
 		name: "transaction: the coordinator responds before the commit", file: "txn/coordinator.go",
 		correct: "tx.Reply(func(err error) { committed <- err })", faulty: "close(committed)",
-		pkg: brokerPackage, test: transactionTest,
+		pkg: BrokerPackage, test: transactionTest,
 	},
 	{
 		name: "transaction: markers do not wait for the commit of the decision", file: "txn/shard.go",
 		correct: "s.undecided[offset] = e", faulty: "s.startMarkers(e, offset+1)",
-		pkg: brokerPackage, test: transactionTest,
+		pkg: BrokerPackage, test: transactionTest,
 	},
 	{
 		name: "transaction: a new coordinator writes no markers", file: "txn/shard.go",
 		correct: "s.startMarkers(e, tx.Applied())", faulty: "",
-		pkg: brokerPackage, test: transactionTest,
+		pkg: BrokerPackage, test: transactionTest,
 	},
 	{
 		name: "transaction: the coordinator's state is not synced", file: "txn/shard.go",
 		correct: "tx.MarkTransactionState()", faulty: "",
-		pkg: brokerPackage, test: transactionTest,
+		pkg: BrokerPackage, test: transactionTest,
 	},
 	{
 		name: "projection skips the read barrier", file: "replica/projection/tx.go",

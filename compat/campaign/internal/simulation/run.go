@@ -15,12 +15,16 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
+// The packages of the simulations.
 const (
-	simulationPackage = "./replica"
-	simulationTest    = "^TestSimReplication$"
-	brokerPackage     = "./broker"
-	cacheTest         = "^TestSimCacheAndQueue$"
-	transactionTest   = "^TestSimTransactions$"
+	ReplicaPackage = "./replica"
+	BrokerPackage  = "./broker"
+)
+
+const (
+	simulationTest  = "^TestSimReplication$"
+	cacheTest       = "^TestSimCacheAndQueue$"
+	transactionTest = "^TestSimTransactions$"
 )
 
 var (
@@ -41,17 +45,17 @@ func goTest(ctx context.Context, o campaign.Options, args ...string) ([]byte, er
 
 // Run simulates o.Rounds seeds.
 func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
-	return simulate(ctx, o, simulationPackage, simulationTest)
+	return simulate(ctx, o, ReplicaPackage, simulationTest)
 }
 
 // RunCacheAndQueue simulates o.Rounds seeds of a replicated cache and queue.
 func RunCacheAndQueue(ctx context.Context, o campaign.Options) (campaign.Result, error) {
-	return simulate(ctx, o, brokerPackage, cacheTest)
+	return simulate(ctx, o, BrokerPackage, cacheTest)
 }
 
 // RunTransactions simulates o.Rounds seeds of transactions on replicated brokers.
 func RunTransactions(ctx context.Context, o campaign.Options) (campaign.Result, error) {
-	return simulate(ctx, o, brokerPackage, transactionTest)
+	return simulate(ctx, o, BrokerPackage, transactionTest)
 }
 
 func simulate(ctx context.Context, o campaign.Options, pkg, test string) (campaign.Result, error) {
@@ -62,6 +66,16 @@ func simulate(ctx context.Context, o campaign.Options, pkg, test string) (campai
 		return campaign.Result{}, fmt.Errorf("the simulation failed: %s", violationLine.Find(out))
 	}
 	return campaign.Result{Summary: fmt.Sprintf("%d seeds, %s; %s", o.Rounds, totals[1], totals[2])}, nil
+}
+
+// MutantPackages returns the packages whose tests RunMutants runs if o.Only is only.
+func MutantPackages(only string) (packages []string) {
+	for _, m := range mutants {
+		if strings.Contains(m.name, only) {
+			packages = append(packages, cmp.Or(m.pkg, ReplicaPackage))
+		}
+	}
+	return packages
 }
 
 // RunMutants reports each mutant that its tests do not detect within o.Rounds seeds.
@@ -77,7 +91,7 @@ func RunMutants(ctx context.Context, o campaign.Options) (result campaign.Result
 		if !strings.Contains(m.name, o.Only) {
 			continue
 		}
-		tests := [2]string{cmp.Or(m.pkg, simulationPackage), cmp.Or(m.test, simulationTest)}
+		tests := [2]string{cmp.Or(m.pkg, ReplicaPackage), cmp.Or(m.test, simulationTest)}
 		if !passed[tests] {
 			if out, err := goTest(ctx, o, tests[0], "-run", tests[1]); err != nil {
 				return result, fmt.Errorf("the tests fail without a mutant: %w\n%s", err, out)
