@@ -26,14 +26,17 @@ type releaseCheck struct {
 	seed   string
 	// run runs a kind, which appends its result to the ledger.
 	run func(context.Context, kind) error
-	// isCurrent reports whether a commit in the ledger has the code under test.
-	isCurrent func(commit string) bool
+	// isCurrent reports whether a commit in the ledger has the current inputs of a kind.
+	isCurrent func(k kind, commit string) bool
 }
 
 // releaseSeed derives a seed from a release's name. Each release thus meets new faults, and repeating its check cannot
-// replace a seed that has failed.
+// replace a seed that has failed. Neither can removing "-dev", so a development version has the seed of its release.
+//
+// The seed is a multiple of three, so that the three runs of the cluster campaign share one deck of faults.
 func releaseSeed(release string) string {
-	return fmt.Sprint(crc32.ChecksumIEEE([]byte(release)) % 1_000_000)
+	sum := crc32.ChecksumIEEE([]byte(strings.TrimSuffix(release, "-dev"))) % 1_000_000
+	return fmt.Sprint(sum - sum%3)
 }
 
 func runReleaseCheck(ctx context.Context, o campaign.Options) error {
@@ -41,14 +44,16 @@ func runReleaseCheck(ctx context.Context, o campaign.Options) error {
 	if o.Only != "" {
 		check.only = strings.Split(o.Only, ",")
 	}
-	git := func(args ...string) *exec.Cmd {
-		cmd := exec.CommandContext(context.WithoutCancel(ctx), "git", append(args, "--", ":!*.md")...) // also runs after an interruption
-		cmd.Dir = filepath.Dir(harness.ModuleDir())
-		return cmd
+	repo, err := openRepository(filepath.Dir(harness.ModuleDir()))
+	if err != nil {
+		return err
 	}
-	check.isCurrent = func(commit string) bool {
-		// Recording a result changes the ledger, so only other files than Markdown count. Git fails for a name with "-dirty".
-		return git("diff", "--quiet", commit).Run() == nil
+	inputs, err := repo.inputsOf(ctx, kinds)
+	if err != nil {
+		return err
+	}
+	check.isCurrent = func(k kind, commit string) bool {
+		return repo.isUnchanged(context.WithoutCancel(ctx), commit, inputs[k.name].includes) // also after an interruption
 	}
 	check.run = func(ctx context.Context, k kind) error {
 		// A cluster campaign starts its program again in new namespaces, so each kind needs its own process.
@@ -62,13 +67,15 @@ func runReleaseCheck(ctx context.Context, o campaign.Options) error {
 	if err != nil {
 		return err
 	}
-	changes, err := git("status", "--porcelain").Output()
+	// The ledger names a run by the server's commit, which must therefore also have the campaigns and tests that run. Only
+	// Markdown may differ, because recording a result changes the ledger.
+	changes, err := repo.output(ctx, "git", "status", "--porcelain", "--", ":!*.md")
 	switch {
 	case err != nil:
-		return fmt.Errorf("git status: %w", err)
+		return err
 	case len(changes) > 0:
 		return fmt.Errorf("these files are not committed; commit or remove them:\n%s", changes)
-	case !check.isCurrent(built):
+	case !repo.isUnchanged(ctx, built, func(file string) bool { return filepath.Ext(file) != ".md" }):
 		return fmt.Errorf("the server was built from other code, that of %s: run make release-check", built)
 	}
 	return check.check(ctx, os.Stdout)
@@ -111,7 +118,8 @@ func (c releaseCheck) due() ([]kind, error) {
 	}
 	return slices.DeleteFunc(slices.Clone(c.kinds), func(k kind) bool {
 		last := runs[k.name].Last
-		return k.short == "" || c.only != nil && !slices.Contains(c.only, k.name) || last.Passed && last.Release && c.isCurrent(last.Commit)
+		selected := k.short != "" && (c.only == nil || slices.ContainsFunc(c.only, k.isNamed))
+		return !selected || (last.Passed && last.Release && c.isCurrent(k, last.Commit))
 	}), nil
 }
 
@@ -129,7 +137,7 @@ func (c releaseCheck) list(w io.Writer) error {
 			status = "never run"
 		case !last.Passed:
 			status = "FAILED at " + last.Commit
-		case !c.isCurrent(last.Commit):
+		case !c.isCurrent(k, last.Commit):
 		case last.Release || k.short == "":
 			status = "passed"
 		default:

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -29,8 +30,10 @@ func TestReleaseCheckContinuesAndRepeatsOnlyWhatHasNotPassed(t *testing.T) {
 	defer interrupt()
 	var ran []string
 	check := releaseCheck{
-		kinds:  []kind{{"kill", nil, "-n 1"}, {"disk", nil, "-n 1"}, {"moves", nil, "-n 1"}, {"soak", nil, ""}, {"fuzz", nil, ""}},
-		ledger: ledger, seed: "1", isCurrent: func(commit string) bool { return commit == "new" },
+		kinds: []kind{
+			{name: "kill", short: "-n 1"}, {name: "disk", short: "-n 1"}, {name: "moves", short: "-n 1"}, {name: "soak"}, {name: "fuzz"},
+		},
+		ledger: ledger, seed: "1", isCurrent: func(_ kind, commit string) bool { return commit == "new" },
 		run: func(ctx context.Context, k kind) error {
 			switch ran = append(ran, k.name); {
 			case ctx == first && k.name == "disk":
@@ -56,9 +59,14 @@ func TestReleaseCheckContinuesAndRepeatsOnlyWhatHasNotPassed(t *testing.T) {
 	if !strings.Contains(strings.Join(strings.Fields(out.String()), " "), "disk day new 1 passed") {
 		t.Errorf("the list hides a failure:\n%s", &out)
 	}
-	check.isCurrent = func(string) bool { return false }
+	check.isCurrent = func(kind, string) bool { return false }
 	if err := check.check(t.Context(), &out); err == nil {
 		t.Error("the check passed, although the code changed while it ran")
+	}
+	check.kinds = append(check.kinds, kind{name: "kill+1", short: "-n 1"}, kind{name: "kill-all", short: "-n 1"})
+	check.only, ran = []string{"kill"}, nil
+	if _ = check.check(t.Context(), &out); !slices.Equal(ran, []string{"kill", "kill+1"}) {
+		t.Errorf("selecting a kind ran %v, want it with each of its seeds", ran)
 	}
 	check.only = []string{"soak"}
 	if err := check.check(t.Context(), &out); err == nil {
@@ -70,5 +78,13 @@ func TestEachReleaseHasItsOwnSeed(t *testing.T) {
 	seeds := []string{releaseSeed("0.2.0-rc.1"), releaseSeed("0.2.0"), releaseSeed("0.2.1")}
 	if len(slices.Compact(slices.Sorted(slices.Values(seeds)))) != len(seeds) {
 		t.Errorf("got %v", seeds)
+	}
+	for _, seed := range seeds {
+		if n, err := strconv.Atoi(seed); err != nil || n%3 != 0 {
+			t.Errorf("got %s, want a multiple of three", seed)
+		}
+	}
+	if got := releaseSeed("0.2.0-dev"); got != seeds[1] {
+		t.Errorf("got %s during development, and %s for the release", got, seeds[1])
 	}
 }
