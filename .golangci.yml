@@ -1,4 +1,5 @@
 # Linters for `make lint`. Rules that a linter cannot express, such as import layering, are in internal/archtest.
+# The Makefile runs the formatters, on all modules at once.
 version: "2"
 
 run:
@@ -149,22 +150,6 @@ linters:
       # Black-box programs print tables and pace real processes.
       - path: ^compat/
         linters: [forbidigo, noctx, unparam]
-
-formatters:
-  enable:
-    - gofumpt
-    - gci
-  settings:
-    gofumpt:
-      extra:
-        group-params: true
-        clothe-returns: true
-    gci:
-      custom-order: true
-      sections:
-        - standard
-        - default
-        - prefix(github.com/felixlog/felix)
 
 issues:
   max-issues-per-linter: 0

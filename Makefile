@@ -19,10 +19,8 @@ VERSION     := $(shell sed -n 's/^const Release = "\(.*\)"/\1/p' internal/versio
 COMMIT      ?= $(shell git rev-parse --short HEAD 2>/dev/null | sed "s/$$/$$(git diff --quiet HEAD -- ':!*.md' 2>/dev/null || echo -dirty)/")
 LDFLAGS     := -s -w -X $(PKG)/internal/version.commit=$(COMMIT)
 
-# The seed of the test order, or "on" for a random order.
-SHUFFLE     ?= 1
-# `make lint` runs vet.
-TESTFLAGS   ?= -shuffle=$(SHUFFLE) -vet=off -timeout 20m
+# `make lint` runs vet. Go caches the result of a package only with these flags, and not with -shuffle or -count.
+TESTFLAGS   ?= -vet=off -timeout 20m
 # Tests with real nodes spend time waiting for disks and timers, so `make test` runs two per core.
 JOBS        ?= $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
 # The race detector would otherwise wait for a second at the end of each package. It can crash when two threads run
@@ -52,7 +50,10 @@ tool         = $(GO) tool -modfile="$(CURDIR)/internal/tools/$(1).mod" $(1)
 # All Go files that git does not ignore.
 GOFILES      = $$(git ls-files --cached --others --exclude-standard '*.go' ':!*.pb.go' | xargs -r ls 2>/dev/null)
 
-# The Go modules under compat. COMPATGO omits librdkafka and the old Sarama, which only `make compat` builds.
+# The packages with generated code.
+PROTO        = $$(git ls-files '*.proto' ':!compat' ':!*/testdata/*' | xargs -n 1 dirname | sed 's,^,./,')
+
+# The Go modules under compat. COMPATGO omits librdkafka and the old Sarama, which have no tests of their own.
 COMPAT       = $(patsubst %/go.mod,%,$(wildcard compat/go.mod compat/*/go.mod compat/*/*/go.mod))
 COMPATGO     = $(filter-out %/rdkafka1 %/rdkafka2 %/oldsarama,$(COMPAT))
 
@@ -97,7 +98,7 @@ demo-consistency: build ## Apply the same fault to a Leader and a Quorum stream,
 	@internal/tools/demo-consistency.sh $(BIN)
 
 .PHONY: test
-test: ## Run the quick test suite and the fuzz corpora, with fixed seeds. It needs only Go.
+test: ## Run the quick test suite and the fuzz corpora, with fixed seeds, except for unchanged packages. It needs only Go.
 	$(GO) test $(TESTFLAGS) -short -p $(JOBS) -parallel $(JOBS) -run '$(RUN)' $(PKGS)
 
 .PHONY: test-race
@@ -126,7 +127,7 @@ test-harness: build ## Test the compat harness, client agents, campaigns and ben
 .PHONY: check
 check: lint test ## Lint, then test.
 
-VERIFY = vulncheck lint-compat test-alloc test-harness verify-full verify-race verify-seeds verify-fuzz compat
+VERIFY = vulncheck test-harness verify-full verify-race verify-fuzz compat
 
 .PHONY: verify
 verify: ## Run the slow and the randomised checks that CI leaves out, except for the campaigns. It needs root.
@@ -138,23 +139,17 @@ verify-full: ## Run all tests, also the slow ones, at their full size.
 	$(GO) test $(TESTFLAGS) -run '$(RUN)' $(PKGS)
 
 .PHONY: verify-race
-verify-race: SHUFFLE = on
-verify-race: ## Run all tests in random order with the race detector, the largest at a reduced size.
-	$(RACETEST) -timeout 60m -run '$(RUN)' $(PKGS)
-
-# Expanded once for each use. make prints the command, and with it the seed.
-RANDOM_SEED = $(shell date +%s)
-
-.PHONY: verify-seeds
-verify-seeds: ## Run the quick test suite in random order with new seeds.
-	FELIX_SIM_SEED=$(RANDOM_SEED) FELIX_SIM_SEEDS=4 $(MAKE) test SHUFFLE=on
+# make prints the command, and with it the seed.
+verify-race: SEED := $(shell date +%s)
+verify-race: ## Run all tests with the race detector, in random order and with new seeds; the largest at a reduced size.
+	FELIX_SIM_SEED=$(SEED) FELIX_SIM_SEEDS=4 $(RACETEST) -shuffle=$(SEED) -timeout 60m -p $(JOBS) -run '$(RUN)' $(PKGS)
 
 .PHONY: verify-fuzz
 verify-fuzz: ## Run every fuzz target for two seconds.
 	$(MAKE) fuzz FUZZTIME=2s
 
 .PHONY: lint
-lint: ## Check formatting, go.mod, generated files, vet and the linters; nothing is rewritten.
+lint: ## Check formatting, go.mod, generated code, vet and the linters. It needs only Go.
 	@echo 'lint: formatting'
 	@unformatted=$$($(call tool,gofumpt) -l -extra $(GOFILES)); \
 	  [ -z "$$unformatted" ] || { printf 'not gofumpt-clean (run make fmt):\n%s\n' "$$unformatted"; exit 1; }
@@ -163,21 +158,29 @@ lint: ## Check formatting, go.mod, generated files, vet and the linters; nothing
 	@echo 'lint: go.mod'
 	@$(GO) mod tidy -diff
 	@for m in $(COMPAT); do $(GO) -C $$m mod tidy -diff; done
-	@echo 'lint: generated files'
-	@before=$$(git diff | git hash-object --stdin); $(MAKE) -s generate; after=$$(git diff | git hash-object --stdin); \
+	@echo 'lint: generated code' # the generators of pages are tests
+	@before=$$(git diff | git hash-object --stdin); $(GO) generate -run protogen $(PROTO); \
+	  after=$$(git diff | git hash-object --stdin); \
 	  [ "$$before" = "$$after" ] || { echo 'make generate changes files: commit the result'; git diff --stat; exit 1; }
 	@echo 'lint: golangci-lint, including vet'
 	@$(call tool,golangci-lint) run ./...
-	@echo 'lint: all platforms, and the tests for macOS'
-	@$(GO) run ./internal/tools/typecheck -platforms '$(filter windows/%,$(PLATFORMS))' ./cmd/felixctl
-	@$(GO) run ./internal/tools/typecheck -platforms '$(filter-out windows/%,$(PLATFORMS))' ./cmd/...
+	@echo 'lint: types on Windows, on Linux for Arm, and on macOS with the tests'
+	@$(GO) run ./internal/tools/typecheck -platforms windows/amd64 ./cmd/felixctl
+	@$(GO) run ./internal/tools/typecheck -platforms linux/arm64 ./cmd/felix
 	@$(GO) run ./internal/tools/typecheck -platforms darwin/arm64 -test ./...
-	@echo 'lint: imports and package rules'
-	@$(GO) test -vet=off -count=1 ./internal/archtest
 
 .PHONY: lint-compat
-lint-compat: ## Run the linters on the test harness, campaigns and benchmarks.
-	@for m in $(COMPATGO); do (cd $$m && $(call tool,golangci-lint) run -c "$(CURDIR)/.golangci.yml" ./...); done
+# rdkafka1 is complete only with the files of rdkafka2, which the installation adds to a copy of it.
+lint-compat: ## Run the linters on the modules under compat and on all scripts, and check the pages of the client results.
+	@[ -d compat/.cache/rdkafka1 ] || compat/install.sh clients
+	@linter=$$($(GO) tool -n -modfile=internal/tools/golangci-lint.mod golangci-lint); \
+	  for m in $(subst clients/rdkafka1,.cache/rdkafka1,$(COMPAT)) internal/tools/protogen; do \
+	    echo "lint: $$m"; \
+	    (cd $$m && CGO_ENABLED=$$([[ $$m == *rdkafka* ]] && echo 1 || echo 0) "$$linter" run -c "$(CURDIR)/.golangci.yml" ./...); \
+	  done
+	@echo 'lint: scripts'
+	@internal/tools/lint-scripts.sh
+	@$(GO) -C compat test -vet=off -run '^TestDocuments$$' ./clients/report
 
 .PHONY: vulncheck
 vulncheck: ## Check the dependencies and RELEASE_GO for known vulnerabilities: make vulncheck VULNDB=URL|module.

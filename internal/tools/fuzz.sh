@@ -8,8 +8,10 @@ duration=${1:-10s}
 go=${GO:-go}
 only=${FUZZ:-.} # a regular expression over "package target"
 total=0 failed=0
-out=$(mktemp)
-trap 'rm -f "$out"' EXIT
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+out=$work/output built=
+corpus=$("$go" env GOCACHE)/fuzz # where `go test -fuzz` keeps the inputs that it has found
 while IFS= read -r file; do
   dir=./$(dirname "$file")
   while IFS= read -r target; do
@@ -20,10 +22,15 @@ while IFS= read -r file; do
     fi
     total=$((total + 1))
     printf '== %s %s (%s)\n' "$dir" "$target" "$duration"
+    if [ "$built" != "$dir" ]; then # linking takes longer than a short run, so the targets of a package share a binary
+      "$go" test -c -vet=off -fuzz . -o "$work/fuzz.test" "$dir"
+      built=$dir package=$("$go" list "$dir")
+    fi
     # The fuzzer sometimes reports its own deadline as a failure (golang.org/issue/56238). Retry in that case.
     for attempt in 1 2 3; do
       status=0
-      "$go" test -run '^$' -fuzz "^$target\$" -fuzztime "$duration" "$dir" 2>&1 | tee "$out" || status=$?
+      (cd "$dir" && "$work/fuzz.test" -test.run '^$' -test.fuzz "^$target\$" -test.fuzztime "$duration" \
+        -test.fuzzcachedir "$corpus/$package" </dev/null 2>&1) | tee "$out" || status=$?
       if [ "$status" -eq 0 ] || grep -q 'testdata/fuzz\|panic\|terminated unexpectedly' "$out" || ! grep -qx ' *context deadline exceeded' "$out"; then
         break
       fi

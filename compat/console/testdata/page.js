@@ -1,5 +1,6 @@
 // Functions that the tests evaluate in the page. Each returns false or undefined until it can do its work. They find
 // and use an element in one step, so that a live update cannot replace it in between.
+/* oxlint-disable no-unused-vars -- the Go tests call them */
 
 const textOf = (element) => element.innerText.replace(/\s+/g, " ").trim();
 
