@@ -478,8 +478,12 @@ func TestDeniedItemIsLeftOutOfTheRequest(t *testing.T) {
 
 // During an upgrade, the controller may run a release that rejects the name of a newer config.
 func TestDeletionOfAConfigIsProposedOnceTheClusterKnowsIt(t *testing.T) {
-	const name = kafkaconfig.RetentionJobsBytes // added in metadata version 3
-	for version, want := range map[metadata.MetadataVersion]int{metadata.MetadataV2: 0, metadata.MetadataV3: 1} {
+	// No config needs the latest version, so this one stands in.
+	const name = kafkaconfig.RetentionJobsBytes
+	def := kafkaconfig.TopicConfigByName(name)
+	def.Since = uint32(metadata.MetadataV4)
+	defer func() { def.Since = 0 }()
+	for version, want := range map[metadata.MetadataVersion]int{metadata.MetadataV3: 0, metadata.MetadataV4: 1} {
 		meta, got := newStubMetadata(), -1
 		meta.update(func(b *metadata.Builder) { b.SetMetadataVersion(version) })
 		f := newAdminFixture(t, func(o *Options) {

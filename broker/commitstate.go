@@ -29,7 +29,7 @@ func (b *Broker) AdmitCommit(ctx context.Context, t *metadata.Topic, partition i
 		return nil // a later commit tries again
 	}
 	cmd := metadata.RecordCommits{Topic: t.ID}
-	if s, err := b.Shard(t, partition); err == nil && b.Image().MetadataVersion() >= metadata.MetadataV3 {
+	if s, err := b.Shard(t, partition); err == nil {
 		oldest, err := s.readOldest(ctx)
 		cmd.BeganWithCommit, cmd.BeganWithEvents = err == nil && oldest != oldestIsEvent, oldest == oldestIsEvent
 	}

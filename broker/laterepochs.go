@@ -50,9 +50,6 @@ func (t *Faults) AheadOfMetadata(id ids.ShardID) bool {
 // reportLaterEpochs asks the controller to skip beyond the epochs of the logs that are ahead of the metadata, and then
 // opens those logs.
 func (b *Broker) reportLaterEpochs(ctx context.Context, p *proposer) {
-	if b.Image().MetadataVersion() < metadata.MetadataV3 {
-		return
-	}
 	var logs []metadata.LaterEpoch
 	for _, f := range b.faults.List() {
 		if epoch, ok := b.faults.laterEpoch(f.Shard); ok {

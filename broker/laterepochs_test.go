@@ -11,8 +11,8 @@ import (
 
 // goBack commits records in later epochs while broker 3 is away, and then returns to the earlier metadata and to an
 // earlier copy of broker 1's disk. Only broker 2 has those records. It leaves all brokers stopped.
-func (c *testCluster) goBack(version metadata.MetadataVersion, features metadata.Features) {
-	c.update(func(b *metadata.Builder) { b.SetMetadataVersion(version); b.SetFeatures(features) })
+func (c *testCluster) goBack(features metadata.Features) {
+	c.update(func(b *metadata.Builder) { b.SetFeatures(features) })
 	old, disk := c.Image(), c.nodes[1].mem.ProcessKillImage()
 	c.nodes[3].stop()
 	c.changeTopic(c.t, c.id.Topic, func(t *metadata.Topic) {
@@ -38,7 +38,7 @@ func TestShardContinuesFromALogThatIsAheadOfTheMetadata(t *testing.T) {
 			t.Run(fmt.Sprint(level, "/", features.Has(metadata.LeaseFreeReads)), func(t *testing.T) {
 				configure := func(t *metadata.Topic) { t.Consistency = level }
 				runCluster(t, log.SyncOnCommit, configure, func(_ *testing.T, c *testCluster) {
-					c.goBack(metadata.MetadataV3, features)
+					c.goBack(features)
 					away, _ := c.Image().Node(2)
 					c.execute(metadata.StopNode{Broker: 2, Incarnation: away.Incarnation, Surrender: true})
 					c.start(1)
@@ -52,16 +52,4 @@ func TestShardContinuesFromALogThatIsAheadOfTheMetadata(t *testing.T) {
 			})
 		}
 	}
-}
-
-func TestLogThatIsAheadOfTheMetadataStaysClosedBeforeFinalizing(t *testing.T) {
-	runCluster(t, log.SyncOnCommit, quorumStream, func(t *testing.T, c *testCluster) {
-		c.goBack(metadata.MetadataV2, metadata.AllFeatures)
-		c.start(2)
-		version := c.Image().Version()
-		c.nodes[2].b.reportLaterEpochs(t.Context(), &proposer{metadata: c})
-		if ahead := c.nodes[2].b.Faults().AheadOfMetadata(c.id); !ahead || c.Image().Version() != version {
-			t.Errorf("the log is ahead: %t; the metadata went from version %d to %d", ahead, version, c.Image().Version())
-		}
-	})
 }

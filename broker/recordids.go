@@ -65,10 +65,7 @@ func ValidateRecordID(id string) error {
 
 // RequireRecordIDs returns an InvalidRequest error unless the records of t can have IDs. A front end must call it
 // before it sets Publication.IDs.
-func RequireRecordIDs(image *metadata.Image, t *metadata.Topic) error {
-	if err := image.MetadataVersion().Require(metadata.MetadataV3, "a record's ID"); err != nil {
-		return errcode.New(errcode.InvalidRequest, err.Error())
-	}
+func RequireRecordIDs(t *metadata.Topic) error {
 	switch {
 	case !t.Durable:
 		return errcode.New(errcode.InvalidRequest, "a record's ID requires a durable topic, but this one is only in memory")

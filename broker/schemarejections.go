@@ -109,7 +109,7 @@ func (c Cluster) ServeSchemaRejections(b *Broker) (stop func()) {
 }
 
 // SchemaRejections sums the rejections of a topic since each live broker started. It omits brokers that do not respond
-// within a second. It requires metadata version 3, as a topic that validates schemas does.
+// within a second.
 func (c Cluster) SchemaRejections(ctx context.Context, topic ids.TopicID) (total SchemaRejections) {
 	ctx, cancel := context.WithTimeout(ctx, rejectionsTimeout)
 	defer cancel()

@@ -266,7 +266,6 @@ func TestValidationConfigNeedsARegistryAndAKafkaName(t *testing.T) {
 	const name = kafkaconfig.ValueSchemaValidation
 	for _, off := range []bool{false, true} {
 		f := newAdminFixture(t, func(o *Options) { o.SchemaRegistryOff = off })
-		f.execute(t, metadata.FinalizeMetadataVersion{Version: metadata.MetadataV3})
 		wantOn := map[bool]errcode.Kind{true: errcode.InvalidConfig}[off]
 		topic := func(namespace, stream, value string) NewTopic {
 			return NewTopic{

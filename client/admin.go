@@ -241,7 +241,7 @@ func (a *Admin) list(ctx context.Context, path []string, query url.Values) (item
 
 // AlterTopicConfigs sets some Kafka configs of a topic, and returns those in reset to their defaults, atomically. The
 // others stay. A lower retention deletes records without further notice, including unfinished jobs. It requires
-// stream.manage on the topic, and a server of release 0.3.0 or later.
+// stream.manage on the topic.
 //
 // Errors include ErrNotFound, ErrForbidden, and ErrInvalidRequest for an unknown name or an invalid value.
 func (a *Admin) AlterTopicConfigs(ctx context.Context, name string, set map[string]string, reset ...string) error {
@@ -254,7 +254,7 @@ func (a *Admin) AlterTopicConfigs(ctx context.Context, name string, set map[stri
 }
 
 // AddPartitions raises the number of a topic's partitions to total, which changes the partition of some keys. It
-// requires stream.manage on the topic, and a server of release 0.3.0 or later.
+// requires stream.manage on the topic.
 //
 // Errors include ErrNotFound, ErrForbidden, and ErrInvalidRequest if total is no increase or the topic's routing fixes
 // its partitions.

@@ -128,7 +128,7 @@ const maxRoutes = 10_000
 // servers. It tries each address once, and starts on the next after 500 ms without a response.
 //
 // It returns a *ConnectionError for the last address if none is reachable, ErrUnauthenticated if the token is rejected,
-// and ErrUnsupported if the server is not Felix 0.3.0 or later.
+// and ErrUnsupported if the server is not Felix 0.4.0 or later.
 func Connect(ctx context.Context, cfg Config) (*Client, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {

@@ -160,7 +160,7 @@ func resultOf(ok *wire.PublishOnceOK, i int) wire.Message {
 // sendOnce sends m on a pipelined stream. A PublishOnceOK has a result for each record.
 func (cn *conn) sendOnce(ctx context.Context, m *wire.PublishOnce) (wire.Message, error) {
 	// This makes the server respond in the order of the requests.
-	const features = defaultFeatures | wire.FeaturePublishOnce | wire.FeaturePublishPipeline
+	const features = defaultFeatures | wire.FeaturePublishPipeline
 	call := cacheCall{
 		callClass{scope: wire.CacheScope{Namespace: m.Namespace, Cache: m.Stream}, shard: int(m.Shard.Value)},
 		wire.AppendMessage(nil, m), time.Now().Add(cn.c.cfg.RequestTimeout),

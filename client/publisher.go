@@ -36,7 +36,7 @@ const (
 // are stored in call order.
 //
 // If the stream is deleted and created again after the first record, all further records fail with ErrReplaced. With
-// AckNone, those that were sent before the server's notice arrived are dropped. A server of release 0.3.0 accepts them.
+// AckNone, those that were sent before the server's notice arrived are dropped.
 type Publisher struct {
 	c      *Client
 	stream Stream

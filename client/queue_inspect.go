@@ -66,8 +66,7 @@ type JobInfo struct {
 }
 
 // Job returns the state of the job at an offset. It requires the permission to consume the queue, and does not create
-// the queue. It fails with ErrInvalidRequest if no job has the offset yet, and with ErrUnsupported on a server older
-// than 0.4.0.
+// the queue. It fails with ErrInvalidRequest if no job has the offset yet.
 func (q *Queue) Job(ctx context.Context, shard uint32, offset int64) (JobInfo, error) {
 	jobs, _, err := q.inspect(ctx, &wire.GroupJob{GroupScope: q.scope(shard), Offset: uint64(offset)})
 	if err != nil {

@@ -82,8 +82,7 @@ type Page struct {
 	// Next is the offset at which to continue. It can skip offsets that hold no record. If the page is empty and Next
 	// equals From, nothing is committed there yet.
 	Next int64
-	// Position identifies the records before Next. Pass it as ReadOptions.Verify for the next page. It is empty, and
-	// Verify has no effect, if the server is of release 0.3.0.
+	// Position identifies the records before Next. Pass it as ReadOptions.Verify for the next page.
 	Position Position
 }
 

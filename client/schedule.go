@@ -70,8 +70,8 @@ type ScheduleInfo struct {
 // It requires the permission to publish, and the schedule pauses if the caller loses that. It is safe for concurrent
 // use, and concurrent calls share commits. It retries until ctx is done or Config.RequestTimeout has passed.
 //
-// Errors include ErrInvalidRequest, which names the field, ErrTooLarge, ErrLimitExceeded if the stream has 100,000
-// schedules, and ErrUnsupported on a server older than 0.4.0. After ErrOutcomeUnknown, call it again.
+// Errors include ErrInvalidRequest, which names the field, ErrTooLarge, and ErrLimitExceeded if the stream has 100,000
+// schedules. After ErrOutcomeUnknown, call it again.
 func (c *Client) SetSchedule(ctx context.Context, s Stream, schedule Schedule) (ScheduleInfo, error) {
 	definition, err := schedule.encode()
 	if err != nil {
@@ -236,12 +236,6 @@ func scheduleRequest[A wire.Message](ctx context.Context, c *Client, s Stream, m
 		}
 		return err
 	})
-	if errors.Is(err, ErrUnsupported) {
-		err = &Error{
-			Code: CodeUnsupported, Class: ClassFatal,
-			Message: "the server does not support schedules: upgrade it to Felix 0.4.0 or later",
-		}
-	}
 	if err = access.explain(err); err != nil && uncertain && !errors.Is(err, ErrOutcomeUnknown) {
 		err = &outcomeUnknownError{err} // the last attempt was rejected, but an earlier one may have succeeded
 	}

@@ -28,11 +28,6 @@ func stopMirror(b *metadata.Builder, c metadata.StopMirror) error {
 	if err != nil {
 		return err
 	}
-	if c.NoSchedules {
-		if err := b.Current().MetadataVersion().Require(metadata.MetadataV3, "a stop without schedules"); err != nil {
-			return err
-		}
-	}
 	topics, all := mirror.TopicsIn(b.Current()), len(c.Topics) == 0
 	topics = slices.DeleteFunc(topics, func(t *metadata.Topic) bool {
 		selected := slices.Contains(c.Topics, t.ID) || all && !slices.Contains(c.LeftOut, t.FullName())

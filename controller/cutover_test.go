@@ -359,17 +359,3 @@ func TestNoSchedulesBelongsToTheRequestThatStopsATopic(t *testing.T) {
 		})
 	}
 }
-
-func TestNoSchedulesRequiresItsMetadataVersion(t *testing.T) {
-	image := newMirrorFleet(t).image
-	b := metadata.NewBuilder(image)
-	b.SetMetadataVersion(metadata.MetadataV2)
-	image = b.Build(image.Version())
-	_, res := Execute(image, withoutSchedules(failOverCopies()))
-	if res.Err == nil || !strings.Contains(res.Err.Error(), "finalize metadata_v3") {
-		t.Errorf("got %v, want an error that names the command", res.Err)
-	}
-	if _, res := Execute(image, failOverCopies()); res.Err != nil {
-		t.Error(res.Err)
-	}
-}

@@ -35,6 +35,7 @@ func (s *state) applyDelta(version uint64, d *metadatapb.Delta) error {
 	a.remove(d)
 	a.put(d)
 	a.updateIdentities(d)
+	a.updateShelfTime(d)
 	a.groupConfigs(d)
 	a.updatePartitions(d.PartitionUpdates)
 	// This discards the deletions that removing topics has recorded. The delta has those that are still pending.

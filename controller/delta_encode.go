@@ -49,6 +49,7 @@ func newDelta(from, to *metadata.Image) *metadatapb.Delta {
 		RemovedGroupings:  convert(removed.Groupings, encodeGrouping),
 	}
 	addIdentities(d, &put, &removed)
+	addShelfTime(d, from, to)
 	d.GroupConfigs = convert(put.GroupConfigs, encodeGroupConfig)
 	d.RemovedGroupConfigs = convert(removed.GroupConfigs, encodeGroupConfig)
 	d.Mirrors = convert(put.Mirrors, encodeMirror)

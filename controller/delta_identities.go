@@ -29,10 +29,10 @@ func (a *deltaApplier) updateIdentities(d *metadatapb.Delta) {
 	for _, r := range d.RemovedRevocations {
 		a.b.DeleteRevocation(decodeRevocation(r))
 	}
-	for _, stored := range d.Revocations {
-		r := decodeRevocation(stored)
-		a.checkKnown(r.CheckShelfPeriod())
-		a.b.PutRevocation(r)
+	for _, r := range d.Revocations {
+		if !isShelfRevocation(r) {
+			a.b.PutRevocation(decodeRevocation(r))
+		}
 	}
 }
 

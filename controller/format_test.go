@@ -188,6 +188,7 @@ func TestEntryFormat(t *testing.T) {
 		testutil.ExpectDecoded(t, EncodeSnapshot(to), EncodeSnapshot(s.image), err)
 		testutil.Must(t, proto.UnmarshalOptions{Merge: true}.Unmarshal(stored[1:len(stored)-crc32.Size], all))
 	}
+	all.ShelfPeriods = testShelfPeriods() // see TestShelfTimeFormat
 	fields := all.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		if !all.ProtoReflect().Has(fields.Get(i)) {
@@ -211,16 +212,6 @@ func TestLaterFormatIsNotCorruption(t *testing.T) {
 		testutil.ExpectNewerFormat(t, err)
 		if !errors.Is(err, ErrUnsupported) {
 			t.Errorf("%s: got %v, want ErrUnsupported", name, err)
-		}
-	}
-}
-
-func TestUnknownShelfPeriodIsNotIgnored(t *testing.T) {
-	for principal, want := range map[string]error{"shelf/1/5": nil, "shelf/2/5": errLaterFormat} {
-		d := fullSnapshot()
-		d.Revocations = []*metadatapb.Revocation{{Tenant: metadata.SystemTenant, Principal: principal, At: 9}}
-		if err := newState(metadata.NewImage(nil)).applyDelta(d.ImageVersion, d); !errors.Is(err, want) {
-			t.Errorf("%s: got %v, want %v", principal, err, want)
 		}
 	}
 }

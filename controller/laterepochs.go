@@ -18,9 +18,6 @@ const (
 )
 
 func reportLaterEpochs(b *metadata.Builder, c metadata.ReportLaterEpochs) (res metadata.Result) {
-	if res.Err = b.Current().MetadataVersion().Require(metadata.MetadataV3, "skipping leader epochs"); res.Err != nil {
-		return res
-	}
 	e := newPartitionEditor(b)
 	res.Items = make([]metadata.ItemResult, len(c.Logs))
 	for i, l := range c.Logs {

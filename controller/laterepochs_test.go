@@ -56,15 +56,6 @@ func TestShardThatAwaitsADirectoryKeepsWaitingAfterALaterEpoch(t *testing.T) {
 	f.expect("leader -1 of [1], epoch 107 since 1, recovering [1], directory_lost")
 }
 
-func TestLaterEpochIsSkippedOnlyAfterFinalizing(t *testing.T) {
-	f := newTestFleet(t, 1, "", brokerSet{1})
-	b := metadata.NewBuilder(f.image)
-	b.SetMetadataVersion(metadata.MetadataV2)
-	if _, res := Execute(b.Build(f.image.Version()), f.laterEpoch(1, 7)); !metadata.IsNotFinalized(res.Err) {
-		t.Errorf("got %v, want an error that names the metadata version", res.Err)
-	}
-}
-
 func TestLeaderThatReadsOnItsLeaseStaysAfterALaterEpoch(t *testing.T) {
 	f := newTestFleet(t, 3, "quorum", brokerSet{1, 2, 3})
 	b, leader, cache := metadata.NewBuilder(f.image), f.node(1), *f.topic()

@@ -86,17 +86,13 @@ func createLogin(b *metadata.Builder, c metadata.CreateLogin) error {
 
 // makeRoomForLogin deletes the logins that expire first, until l fits the limit of its principal.
 func makeRoomForLogin(b *metadata.Builder, l *metadata.Login) {
-	maxCount := metadata.MaxSmallLoginsPerPrincipal
-	if b.Current().MetadataVersion() < metadata.MetadataV3 {
-		maxCount = metadata.MaxLoginsPerPrincipal // as controllers of 0.3.0 decide
-	}
 	own := findLogins(b.Current(), l.Tenant, func(o *metadata.Login) bool { return o.Principal == l.Principal })
 	total := l.Bytes()
 	for _, o := range own {
 		total += o.Bytes()
 	}
 	slices.SortStableFunc(own, func(x, y *metadata.Login) int { return cmp.Compare(x.Expires, y.Expires) })
-	for ; len(own) >= maxCount || total > metadata.MaxLoginBytesPerPrincipal; own = own[1:] {
+	for ; len(own) >= metadata.MaxSmallLoginsPerPrincipal || total > metadata.MaxLoginBytesPerPrincipal; own = own[1:] {
 		total -= own[0].Bytes()
 		b.DeleteLogin(own[0])
 	}
@@ -160,9 +156,7 @@ func revokePrincipal(b *metadata.Builder, c metadata.RevokePrincipal) error {
 	last := b.Current().LastRevocation(r.Tenant, r.Principal, false)
 	when := max(r.At, last.Time())
 	r.At = max(r.At, last.At+1)
-	if b.Current().MetadataVersion() >= metadata.MetadataV3 {
-		r.Lead = r.At - when // otherwise each repeat would reject new credentials for one more second
-	}
+	r.Lead = r.At - when // otherwise each repeat would reject new credentials for one more second
 	if r.SparesOperators {
 		r.Operators = b.Current().LastRevocation(r.Tenant, r.Principal, true)
 	}

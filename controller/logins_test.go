@@ -146,20 +146,15 @@ func TestNewLoginDeletesExpiredOnes(t *testing.T) {
 
 func TestLoginBeyondTheLimitReplacesTheOneThatExpiresFirst(t *testing.T) {
 	for _, c := range []struct {
-		version metadata.MetadataVersion
-		large   bool
-		limit   int
+		large bool
+		limit int
 	}{
-		{metadata.MetadataV2, false, metadata.MaxLoginsPerPrincipal},
-		{metadata.MetadataV3, false, metadata.MaxSmallLoginsPerPrincipal},
-		{metadata.MetadataV3, true, metadata.MaxLoginsPerPrincipal},
+		{false, metadata.MaxSmallLoginsPerPrincipal},
+		{true, metadata.MaxLoginsPerPrincipal},
 	} {
 		other := newTestLogin("bob", "1")
 		other.Expires = 1
 		f := newLoginFleet(t, other)
-		b := metadata.NewBuilder(f.image)
-		b.SetMetadataVersion(c.version)
-		f.image = b.Build(f.image.Version() + 1)
 		var want []string
 		for i := range c.limit + 1 {
 			l := newTestLogin("alice", fmt.Sprintf("%03d", i))

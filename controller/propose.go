@@ -210,13 +210,11 @@ func (c *Controller) scratch(m *metadata.Image) *state { return &state{image: m,
 // commit executes a batch of commands on a copy of the latest image and commits the changes as one log entry. It
 // commits an entry even if nothing changed, which proves that no command was rejected because of an outdated image.
 func (c *Controller) commit(batch []*proposal) error {
-	base := c.Image()
-	// The migration shares the entry of the first commands, so no command is ever executed at metadata version 1.
-	migrated, err := migrate(base)
-	if err != nil {
-		return err
+	if c.awaitsMigration() {
+		return errNotMigrated
 	}
-	scratch := c.scratch(migrated)
+	base := c.Image()
+	scratch := c.scratch(base)
 	executed, receipts := c.execute(scratch, batch)
 	if len(executed) == 0 {
 		return nil
@@ -235,9 +233,6 @@ func (c *Controller) commit(batch []*proposal) error {
 	applied, ok := res.(*metadata.Image)
 	if !ok {
 		return errStaleEntry
-	}
-	if migrated != base {
-		c.logMigration(base, migrated)
 	}
 	for _, p := range executed {
 		p.result.Version = applied.Version()

@@ -310,7 +310,7 @@ func recordCommits(b *metadata.Builder, c metadata.RecordCommits) error {
 	default:
 		next := *t
 		next.HasCommits = true
-		if !t.HasCommits && b.Current().MetadataVersion() >= metadata.MetadataV3 {
+		if !t.HasCommits {
 			next.BeganWithCommit, next.BeganWithEvents = c.BeganWithCommit, c.BeganWithEvents && !c.BeganWithCommit
 		}
 		return b.PutTopic(&next)

@@ -189,21 +189,15 @@ func TestNoClaimIsMadeWhileLocationsDiffer(t *testing.T) {
 	f.reject(errcode.InvalidConfig, "different URLs", tieringOn)
 }
 
-func TestBeginningOfATopicIsRecordedWithItsFirstCommitFromVersion3(t *testing.T) {
-	for _, finalized := range []bool{false, true} {
-		s := newStateAt(t, metadata.MetadataV2)
-		id, finalize := s.image.Topic("default", "default", "old").ID, metadata.FinalizeMetadataVersion{Version: metadata.MetadataV3}
-		if finalized {
-			s.applyNext(finalize)
-		}
-		s.applyNext(metadata.RecordCommits{Topic: id, BeganWithCommit: true})
-		s.applyNext(finalize)
-		s.applyNext(metadata.RecordCommits{Topic: id, BeganWithEvents: true})
-		stored, err := DecodeSnapshot(EncodeSnapshot(s.image), nil)
-		testutil.Must(t, err)
-		if got := stored.TopicByID(id); !got.HasCommits || got.BeganWithCommit != finalized || got.BeganWithEvents {
-			t.Errorf("finalized %t: got %+v", finalized, got)
-		}
+func TestBeginningOfATopicIsRecordedWithItsFirstCommit(t *testing.T) {
+	s := newStateAt(t, metadata.MetadataLatest)
+	id := s.image.Topic("default", "default", "old").ID
+	s.applyNext(metadata.RecordCommits{Topic: id, BeganWithCommit: true})
+	s.applyNext(metadata.RecordCommits{Topic: id, BeganWithEvents: true})
+	stored, err := DecodeSnapshot(EncodeSnapshot(s.image), nil)
+	testutil.Must(t, err)
+	if got := stored.TopicByID(id); !got.HasCommits || !got.BeganWithCommit || got.BeganWithEvents {
+		t.Errorf("got %+v", got)
 	}
 }
 

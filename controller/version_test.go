@@ -55,8 +55,17 @@ func firstError(res metadata.Result) error {
 	return res.Err
 }
 
+// pretendConfigIsNew makes a topic config require metadata version 4, which no real one does. The test must not be
+// parallel.
+func pretendConfigIsNew(t *testing.T, name string) {
+	def := kafkaconfig.TopicConfigByName(name)
+	def.Since = uint32(metadata.MetadataV4)
+	t.Cleanup(func() { def.Since = 0 })
+}
+
 func TestNewConfigsAreRejectedUntilTheirVersionIsFinalized(t *testing.T) {
 	for _, name := range []string{kafkaconfig.RetentionJobsBytes, kafkaconfig.IDWindowMs} {
+		pretendConfigIsNew(t, name)
 		synonym := kafkaconfig.TopicConfigByName(name).Synonyms[0].Name
 		for _, cmd := range []metadata.Command{
 			createWithOverrides("new", map[string]string{name: "5"}),
@@ -66,12 +75,12 @@ func TestNewConfigsAreRejectedUntilTheirVersionIsFinalized(t *testing.T) {
 			}}},
 			metadata.SetTopicDefaults{Changes: []kafkaconfig.ConfigChange{{Name: synonym, Value: "5"}}},
 		} {
-			s := newStateAt(t, metadata.MetadataV2)
+			s := newStateAt(t, metadata.MetadataV3)
 			err := firstError(s.applyNext(cmd))
-			if err == nil || !strings.Contains(err.Error(), "felixctl features finalize metadata_v3") {
+			if err == nil || !strings.Contains(err.Error(), "felixctl features finalize metadata_v4") {
 				t.Errorf("%T with %s: got %v, want an error that names the command", cmd, name, err)
 			}
-			s.applyNext(metadata.FinalizeMetadataVersion{Version: metadata.MetadataV3})
+			s.applyNext(metadata.FinalizeMetadataVersion{Version: metadata.MetadataV4})
 			if err := firstError(s.applyNext(cmd)); err != nil {
 				t.Errorf("%T with %s after finalizing: %v", cmd, name, err)
 			}
@@ -80,8 +89,9 @@ func TestNewConfigsAreRejectedUntilTheirVersionIsFinalized(t *testing.T) {
 }
 
 func TestRejectionByAnOlderLeaderNamesTheCommand(t *testing.T) {
+	pretendConfigIsNew(t, kafkaconfig.RetentionJobsBytes)
 	c := new(Controller)
-	c.image.Store(newStateAt(t, metadata.MetadataV2).image)
+	c.image.Store(newStateAt(t, metadata.MetadataV3).image)
 	res := metadata.Result{Items: []metadata.ItemResult{{Err: errcode.New(errcode.InvalidConfig, "unknown topic config")}}}
 	c.explainRejections(createWithOverrides("new", map[string]string{kafkaconfig.RetentionJobsBytes: "5"}), &res)
 	if !metadata.IsNotFinalized(res.Items[0].Err) {
@@ -90,7 +100,8 @@ func TestRejectionByAnOlderLeaderNamesTheCommand(t *testing.T) {
 }
 
 func TestChangeAboveTheFinalizedVersionIsNotLogged(t *testing.T) {
-	from := newStateAt(t, metadata.MetadataV2).image
+	pretendConfigIsNew(t, kafkaconfig.RetentionJobsBytes)
+	from := newStateAt(t, metadata.MetadataV3).image
 	for name, change := range map[string]func(*metadata.Builder) error{
 		"topic config": func(b *metadata.Builder) error {
 			topic := from.Topic("default", "default", "old").Clone()
@@ -109,6 +120,14 @@ func TestChangeAboveTheFinalizedVersionIsNotLogged(t *testing.T) {
 			t.Errorf("%s: got %v, want the error of the version check", name, err)
 		}
 	}
+	field := &metadatapb.Delta{MetadataVersion: 3, ShelfPeriods: []*metadatapb.ShelfPeriod{{ToMs: 1}}}
+	if err := checkVersion(field); !metadata.IsNotFinalized(err) {
+		t.Errorf("a field of version 4: got %v, want the error of the version check", err)
+	}
+	field.MetadataVersion = 4
+	if err := checkVersion(field); err != nil {
+		t.Errorf("a field of version 4 after finalizing: %v", err)
+	}
 	// The owner has a field number of version 1.
 	nested := &metadatapb.Delta{Caches: []*metadatapb.Cache{{}, {Owner: "a"}}}
 	if checkFields(nested.ProtoReflect(), metadata.MetadataNone) == nil || checkFields(nested.ProtoReflect(), 1) != nil {
@@ -117,9 +136,9 @@ func TestChangeAboveTheFinalizedVersionIsNotLogged(t *testing.T) {
 }
 
 func TestVersionIsNotFinalizedWhileANodeIsDown(t *testing.T) {
-	s := newStateAt(t, metadata.MetadataV2)
+	s := newStateAt(t, metadata.MetadataV3)
 	s.applyNext(metadata.StopNode{Broker: 2, Incarnation: 1, Surrender: true})
-	err := s.applyNext(metadata.FinalizeMetadataVersion{Version: metadata.MetadataV3}).Err
+	err := s.applyNext(metadata.FinalizeMetadataVersion{Version: metadata.MetadataV4}).Err
 	if err == nil || !strings.Contains(err.Error(), "node b is down") {
 		t.Errorf("got %v, want an error that names the node", err)
 	}

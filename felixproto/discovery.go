@@ -80,7 +80,7 @@ func (sess *session) handleStreamShards(m *wire.StreamShards, features wire.Feat
 		if features.Has(wire.FeatureRecords) {
 			view.Partitioner = topic.Routing.String()
 		}
-		if features.Has(wire.FeaturePublishOnce) && broker.RequireRecordIDs(sess.c.s.opts.Broker.Image(), topic) == nil {
+		if features.Has(wire.FeaturePublishOnce) && broker.RequireRecordIDs(topic) == nil {
 			view.IDWindowMillis = uint64(topic.Config.IDWindowMs)
 		}
 	}

@@ -211,7 +211,7 @@ func TestLeaderAndEntryNodeEachRedactAForwardedDelete(t *testing.T) {
 	}
 
 	cacheMethod.Handle(other, func(context.Context, ids.NodeID, forwardedCacheCalls) ([]cacheOutcome, error) {
-		return []cacheOutcome{{Done: true, Result: cache.Result{Value: []byte("secret")}}}, nil // as 0.3.0 does
+		return []cacheOutcome{{Done: true, Result: cache.Result{Value: []byte("secret")}}}, nil
 	})
 	s := p.entry.connect().open("filler")
 	s.send(&wire.CacheDelete{CacheScope: kvScope, Key: "k"})

@@ -12,7 +12,6 @@ import (
 
 func TestPublishOnceChoosesTheShardAndRejectsBadRequests(t *testing.T) {
 	r := newTestServer(t, testOptions{})
-	r.meta.change(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV3) })
 	r.createStream("demo", 16, true, func(t *metadata.Topic) { t.Routing = metadata.RoutingMurmur2 })
 	s := r.connect().open("admin")
 	request := func(id string, record wire.Record) *wire.PublishOnce {

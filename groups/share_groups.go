@@ -11,7 +11,6 @@ import (
 	"github.com/felixlog/felix/groups/share"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/metadata"
 )
 
 // shareType is both the type and the protocol type of a share group.
@@ -49,9 +48,7 @@ func (c *Coordinator) ShareHeartbeat(r *ShareHeartbeatRequest, done func(Consume
 		reply(err)
 		return
 	}
-	if c.opts.Image().MetadataVersion() >= metadata.MetadataV3 {
-		r.StoresCounts, r.JoinedMs = true, c.opts.ClusterNow().UnixMilli()
-	}
+	r.JoinedMs = c.opts.ClusterNow().UnixMilli()
 	c.stepShare(shareStep{Key: r.Key, user: r.User, create: r.Epoch == consumer.JoinEpoch}, step, reply)
 }
 

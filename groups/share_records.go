@@ -48,8 +48,7 @@ func appendShareKey(dst []byte, k Key, member string) []byte {
 	return appendBytes(appendGroupID(append(dst, versionOf(k), kindShare), k), member)
 }
 
-// shareValueV2 is the version of a header with partition counts, and of a member with the time when it joined. It
-// requires metadata version 3, before which no group has either.
+// shareValueV2 is the version of a header with partition counts, and of a member with the time when it joined.
 const shareValueV2 = 2
 
 func shareValueVersion(v2 bool) []byte {

@@ -54,8 +54,7 @@ type Remote struct{ leader.Client }
 
 // Subscription asks the coordinator of a share group. It fails if that is unavailable.
 func (r Remote) Subscription(ctx context.Context, q SubscriptionQuery) (Subscription, error) {
-	image := r.Image()
-	if image.MetadataVersion() < metadata.MetadataV3 || image.TopicByID(metadata.GroupsTopicID) == nil {
+	if r.Image().TopicByID(metadata.GroupsTopicID) == nil {
 		return Subscription{}, nil // no coordinator has stored anything
 	}
 	ctx, cancel := context.WithTimeout(ctx, subscriptionTimeout)

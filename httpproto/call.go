@@ -211,8 +211,7 @@ func (c *call) openTopic(op *operation, records ...*newRecord) (*metadata.Topic,
 			return nil, errcode.Newf(errcode.UnknownShard,
 				"the topic %.256q does not exist, and a new one would have only the partitions 0 to %d", name, count-1)
 		}
-		hasIDs := c.s.opts.Broker.Image().MetadataVersion() >= metadata.MetadataV3
-		if _, err := c.parseIdempotencyKey(); err != nil && hasIDs {
+		if _, err := c.parseIdempotencyKey(); err != nil {
 			return nil, err // a write that will be rejected must not leave a topic behind
 		}
 		// A concurrent request may create it first, so the lookup decides.

@@ -7,7 +7,6 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/felixlog/felix/metadata"
 )
 
 var sampleCursor = cursor{
@@ -33,14 +32,6 @@ func TestDamagedCursorIsRejected(t *testing.T) {
 		if got, err := parseCursor(text); errcode.Of(err) != errcode.InvalidRequest {
 			t.Errorf("%q: got %+v, %v", text, got, err)
 		}
-	}
-}
-
-func TestHistoryIsForwardedOnlyFromMetadataVersion3(t *testing.T) {
-	r := request{Operation: operation{History: "token"}}
-	if r.forVersion(metadata.MetadataV2).Operation.History != "" ||
-		r.forVersion(metadata.MetadataV3).Operation.History != "token" {
-		t.Error("want the token only in version 3")
 	}
 }
 

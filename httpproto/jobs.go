@@ -16,17 +16,9 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// requireInspection fails while a partition's leader may run 0.3.0, which lacks the operations.
-func (c *call) requireInspection() error {
-	if err := c.s.opts.Broker.Image().MetadataVersion().Require(metadata.MetadataV3, "job inspection"); err != nil {
-		return invalidf("%w", err)
-	}
-	return nil
-}
-
 func listJobs(c *call) (response, error) {
 	state := c.query.Get("state")
-	if err := cmp.Or(queue.JobState(state).ValidateFilter(), c.requireInspection()); err != nil {
+	if err := queue.JobState(state).ValidateFilter(); err != nil {
 		return response{}, err
 	}
 	return c.listQueue("jobs", operation{Kind: opJobs, State: state})
@@ -39,7 +31,7 @@ func describeJob(c *call) (response, error) {
 		err = invalidf("the offset must be a number that is not negative")
 	}
 	form := encoding(c.query.Get("encoding"))
-	if err := cmp.Or(partitionErr, err, form.validate(), c.requireInspection()); err != nil {
+	if err := cmp.Or(partitionErr, err, form.validate()); err != nil {
 		return response{}, err
 	}
 	op := operation{Kind: opJob, Offset: ids.Offset(offset), MaxBytes: pageSize(1)}

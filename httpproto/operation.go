@@ -43,7 +43,6 @@ const (
 	opDeadLetters
 	opRedrive
 	opDiscard
-	// These require metadata version 3.
 	opJobs
 	opJob
 	opPutSchedule
@@ -68,7 +67,7 @@ type operation struct {
 
 	Batch        []byte
 	PayloadBytes int
-	// These are as in broker.Publication, and require metadata version 3.
+	// These are as in broker.Publication.
 	IDs            []broker.RecordID
 	KeepTimestamps bool
 
@@ -130,14 +129,6 @@ type request struct {
 	Operation  operation
 }
 
-// forVersion returns req without its optional fields if the cluster may have a node of 0.3.0, which would reject them.
-func (req request) forVersion(v metadata.MetadataVersion) request {
-	if v < metadata.MetadataV3 {
-		req.Operation.History, req.Operation.Error = "", ""
-	}
-	return req
-}
-
 var (
 	executeMethod = rpc.NewMethod[request, result]("HTTP.Execute", rpc.Forwarding)
 	waitMethod    = rpc.NewMethod[request, result]("HTTP.Wait", rpc.Waits)
@@ -183,9 +174,7 @@ func (s *Server) authorize(client *auth.Identity, op *operation) error {
 			return errcode.Newf(errcode.UnauthorizedTopic, "an ACL denies Describe on the group %.256q", op.Queue)
 		}
 	}
-	// A node of 0.3.0 would reject the field.
-	op.ReadsKafkaGroup = kind == opClaim && s.opts.Broker.Image().MetadataVersion() >= metadata.MetadataV3 &&
-		g.AllowedKafka(auth.KafkaRead, auth.KafkaGroupObject, op.Queue)
+	op.ReadsKafkaGroup = kind == opClaim && g.AllowedKafka(auth.KafkaRead, auth.KafkaGroupObject, op.Queue)
 	if kind == opPutSchedule {
 		op.AuthorAccess = access.ScheduleAuthor(s.opts.Broker.Image(), client, op.Namespace, op.Name)
 	}
@@ -264,7 +253,7 @@ func (s *Server) send(
 		shards[i] = ids.ShardID{Topic: op.Topic, Partition: p}
 	}
 	client := leader.Client{RPC: s.opts.RPC, Image: b.Image, Timeout: s.opts.Router.Timeout()}
-	res, err := leader.CallBroker(ctx, client, m, to, req.forVersion(b.Image().MetadataVersion()), shards...)
+	res, err := leader.CallBroker(ctx, client, m, to, *req, shards...)
 	switch {
 	case errors.Is(err, rpc.ErrNoHandler):
 		err = errNotServed

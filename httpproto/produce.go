@@ -227,8 +227,7 @@ func (c *call) publish(op operation, t *metadata.Topic, records []*newRecord) er
 	if err := cmp.Or(c.reauthorize(&op), c.chargeQuota(metadata.ProducerByteRate, 0)); err != nil {
 		return err
 	}
-	// A leader of 0.3.0 would reject operation.KeepTimestamps.
-	keepsTimestamps := c.s.opts.Broker.Image().MetadataVersion() >= metadata.MetadataV3 && !t.Config.LogAppendTime
+	keepsTimestamps := !t.Config.LogAppendTime
 	for i, r := range records {
 		r.index = i
 		if !keepsTimestamps {

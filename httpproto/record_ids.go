@@ -23,7 +23,7 @@ const (
 // idempotencyKey returns the request's key without its quotes, or "" if it has none. Some senders add the header to
 // every request, so it is ignored for a topic that cannot check IDs.
 func (c *call) idempotencyKey(t *metadata.Topic) (string, error) {
-	available := c.r.Header[idempotencyHeader] != nil && broker.RequireRecordIDs(c.s.opts.Broker.Image(), t) == nil
+	available := c.r.Header[idempotencyHeader] != nil && broker.RequireRecordIDs(t) == nil
 	if !available {
 		return "", nil
 	}
@@ -74,7 +74,7 @@ func checkExplicitID(id *string, earlier []*newRecord) error {
 // idempotency key, and returns that.
 func (c *call) identifyBatch(t *metadata.Topic, records []*newRecord) (key string, err error) {
 	if records[0].id != "" {
-		return "", broker.RequireRecordIDs(c.s.opts.Broker.Image(), t)
+		return "", broker.RequireRecordIDs(t)
 	}
 	if key, err = c.idempotencyKey(t); key != "" {
 		for i, r := range records {

@@ -48,10 +48,6 @@ func (g *givenSchedule) definition(name string) (*schedule.Definition, error) {
 
 // runOnSchedules opens the topic in the path, and runs op on the leader of its partition 0.
 func (c *call) runOnSchedules(op operation) (result, error) {
-	// This precedes the creation of a topic. A leader of 0.3.0 would reject the operation.
-	if err := c.s.opts.Broker.Image().MetadataVersion().Require(metadata.MetadataV3, "a schedule"); err != nil {
-		return result{}, invalidf("%w", err)
-	}
 	if _, err := c.openTopic(&op); err != nil {
 		return result{}, err
 	}

@@ -32,8 +32,7 @@ var errTooManyQueueEntries = errcode.Newf(errcode.InvalidRequest,
 func describeQueueState(
 	c *call, t *metadata.Topic, names []string,
 ) (configs []kmsg.DescribeConfigsResponseResourceConfig, _ error) {
-	// Until the version is finalized, a partition's leader may be a release that does not know the call for a page.
-	if c.image().MetadataVersion() < metadata.MetadataV3 || t.Internal {
+	if t.Internal {
 		return nil, nil
 	}
 	if slices.Contains(names, metadata.ConfigQueueState) {

@@ -39,7 +39,7 @@ func (p *schedulePager) describe(
 	for _, name := range names {
 		text, isQuery := strings.CutPrefix(name, metadata.ConfigSchedules+".")
 		// A response without a page and without an error tells the mirror that the topic cannot have schedules.
-		if !isQuery || schedule.CheckAvailable(c.image(), t) != nil {
+		if !isQuery || schedule.CheckAvailable(t) != nil {
 			continue
 		}
 		// A page has the records that the schedules write.

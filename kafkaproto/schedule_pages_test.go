@@ -6,12 +6,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups/schedule"
 	"github.com/felixlog/felix/metadata"
 )
 
-func TestQueryForSchedulesIsIgnoredOnlyBeforeTheVersionIsFinalized(t *testing.T) {
+func TestQueryForSchedulesFailsIfTheyAreNotServed(t *testing.T) {
 	name := metadata.ConfigSchedules + "." + schedule.PageQuery{}.Text()
 	// This broker serves no schedules. A mirror would take a response without an error for a topic that has none.
 	h := newBrokerHarness(t, nil)
@@ -19,14 +18,5 @@ func TestQueryForSchedulesIsIgnoredOnlyBeforeTheVersionIsFinalized(t *testing.T)
 	got := describeConfigs(t, h, 4, kmsg.ConfigResourceTypeTopic, "jobs", false, name)
 	if got.ErrorCode != kerr.CoordinatorNotAvailable.Code {
 		t.Errorf("got %+v, want an error", got)
-	}
-
-	h = newPipeHarness(t, broker.PublishQuotas{}, nil)
-	h.srv.backend = unfinalizedBackend{h.srv.backend}
-	h.client = h.pipe()
-	h.createTopics(1, "jobs")
-	got = describeConfigs(t, h, 4, kmsg.ConfigResourceTypeTopic, "jobs", false, name)
-	if got.ErrorCode != 0 || len(got.Configs) != 0 {
-		t.Errorf("got %+v, want no configs", got)
 	}
 }

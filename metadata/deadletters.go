@@ -29,8 +29,8 @@ type DeadLetterTarget struct {
 	Topic      *Topic
 	CopyRecord bool   // include the record's contents, and not only the headers that identify it
 	Author     string // see DeadLetterGrant
-	// OfKafkaGroup means that the setting is the Kafka group's. From MetadataV3 on, it applies only to a queue that a
-	// caller with Read on that group has used, which only the queue's leader knows.
+	// OfKafkaGroup means that the setting is the Kafka group's. It applies only to a queue that a caller with Read
+	// on that group has used, which only the queue's leader knows.
 	OfKafkaGroup bool
 }
 

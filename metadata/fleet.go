@@ -1,6 +1,7 @@
 package metadata
 
 import (
+	"strings"
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -54,8 +55,8 @@ type RevokeNode struct {
 // RevokeNode applies c. A revocation in the system tenant never expires.
 func (b *Builder) RevokeNode(c RevokeNode) {
 	r := &Revocation{Tenant: SystemTenant, Principal: string(c.ID), At: c.AtMs}
-	// No node has the name of a shelf period, and an invalid period would keep the metadata from loading.
-	if c.AtMs > b.Current().RevokedAt(SystemTenant, r.Principal) && !r.storesShelfPeriod() {
+	// No node ID has a slash. Metadata version 3 stores other state under such names; see controller/FORMAT.md.
+	if c.AtMs > b.Current().RevokedAt(SystemTenant, r.Principal) && !strings.Contains(r.Principal, "/") {
 		b.PutRevocation(r)
 	}
 }
@@ -64,9 +65,7 @@ func (b *Builder) RevokeNode(c RevokeNode) {
 func (m *Image) RevokedNodes() map[ids.NodeID]time.Time {
 	nodes := map[ids.NodeID]time.Time{}
 	for r := range m.Revocations(SystemTenant) {
-		if !r.storesShelfPeriod() {
-			nodes[ids.NodeID(r.Principal)] = time.UnixMilli(r.At)
-		}
+		nodes[ids.NodeID(r.Principal)] = time.UnixMilli(r.At)
 	}
 	return nodes
 }

@@ -52,6 +52,7 @@ type Image struct {
 
 	metadataVersion MetadataVersion
 	features        Features // finalized
+	shelfTime       ShelfTime
 
 	nodeDefaults  *kafkaconfig.TopicConfig // node-local; not replicated
 	topicDefaults map[string]string        // cluster-wide, by broker config name

@@ -137,7 +137,7 @@ type MissingLog struct {
 }
 
 // ReportLaterEpochs reports that Broker has logs with records from leader epochs that the metadata has not reached,
-// because it has gone back. Each such shard continues in an epoch beyond that of the log. It requires MetadataV3.
+// because it has gone back. Each such shard continues in an epoch beyond that of the log.
 type ReportLaterEpochs struct {
 	Broker ids.BrokerID
 	Logs   []LaterEpoch

@@ -1,12 +1,6 @@
 package metadata
 
-import (
-	"cmp"
-	"fmt"
-	"slices"
-	"strconv"
-	"strings"
-)
+import "slices"
 
 // ShelfTime lists the periods between a backup and its restore, for every restore in a cluster's past. They do not
 // count toward the age of anything that retention deletes. They are in ascending order, and do not overlap. See
@@ -45,59 +39,21 @@ func (s ShelfTime) ExtendMs(limitMs, nowMs int64) int64 {
 	return limitMs
 }
 
-// A period is stored as a Revocation in the system tenant, which every metadata version keeps forever. No node ID has
-// a slash, so it revokes nothing.
-const (
-	shelfPrefix   = "shelf/"
-	shelfPrefixV1 = shelfPrefix + "1/"
-)
+// ShelfTime returns the cluster's shelf time, which the caller must not modify. It is nil unless the cluster was
+// restored from a backup.
+func (m *Image) ShelfTime() ShelfTime { return m.shelfTime }
 
-func (r *Revocation) storesShelfPeriod() bool {
-	return r.Tenant == SystemTenant && strings.HasPrefix(r.Principal, shelfPrefix)
-}
-
-func (p ShelfPeriod) encode() *Revocation {
-	return &Revocation{Tenant: SystemTenant, Principal: shelfPrefixV1 + strconv.FormatInt(p.FromMs, 10), At: p.ToMs}
-}
-
-func decodeShelfPeriod(r *Revocation) (p ShelfPeriod, ok bool) {
-	from, err := strconv.ParseInt(strings.TrimPrefix(r.Principal, shelfPrefixV1), 10, 64)
-	p = ShelfPeriod{FromMs: from, ToMs: r.At}
-	return p, err == nil && 0 <= p.FromMs && p.FromMs < p.ToMs && p.encode().Principal == r.Principal
-}
-
-// CheckShelfPeriod returns an error if r stores a ShelfPeriod that this release cannot read. Ignoring it would let
-// restored records expire early.
-func (r *Revocation) CheckShelfPeriod() error {
-	if !r.storesShelfPeriod() {
-		return nil
-	}
-	if _, ok := decodeShelfPeriod(r); !ok {
-		return fmt.Errorf("unknown shelf period %.64q", r.Principal)
-	}
-	return nil
-}
-
-// ShelfTime returns the cluster's shelf time. It is nil unless the cluster was restored from a backup.
-func (m *Image) ShelfTime() (s ShelfTime) {
-	from := ascend(m.revocations, &Revocation{Tenant: SystemTenant, Principal: shelfPrefix}, true)
-	for r := range takeWhile(from, (*Revocation).storesShelfPeriod) {
-		if p, ok := decodeShelfPeriod(r); ok { // metadata with any other does not load
-			s = append(s, p)
-		}
-	}
-	slices.SortFunc(s, func(a, b ShelfPeriod) int { return cmp.Compare(a.FromMs, b.FromMs) })
-	return s
-}
+// SetShelfTime replaces the cluster's shelf time. It takes ownership of s.
+func (b *Builder) SetShelfTime(s ShelfTime) { b.m.shelfTime = s }
 
 // AddShelfPeriod records a restore.
 func (b *Builder) AddShelfPeriod(p ShelfPeriod) {
 	// The times come from the clocks of different machines. No time may count twice, and none may be negative.
 	p.FromMs = max(p.FromMs, 0)
-	for _, earlier := range b.m.ShelfTime() {
+	for _, earlier := range b.m.shelfTime {
 		p.FromMs = max(p.FromMs, earlier.ToMs)
 	}
 	if p.FromMs < p.ToMs {
-		b.PutRevocation(p.encode())
+		b.m.shelfTime = append(slices.Clip(b.m.shelfTime), p) // earlier images share the array
 	}
 }

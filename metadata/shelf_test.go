@@ -1,12 +1,9 @@
 package metadata
 
 import (
-	"fmt"
 	"math"
 	"slices"
 	"testing"
-
-	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestAgeLeavesOutTheShelfTime(t *testing.T) {
@@ -41,7 +38,6 @@ func TestShelfPeriodsAddUpWithoutOverlapping(t *testing.T) {
 	b.RevokeNode(RevokeNode{ID: "shelf", AtMs: 1})
 	b.RevokeNode(RevokeNode{ID: "zone-a", AtMs: 1})
 	b.RevokeNode(RevokeNode{ID: "shelf/1/5000", AtMs: 6000})
-	b.PutRevocation(&Revocation{Tenant: "t", Principal: "shelf/1/7000", At: 8000})
 	for _, p := range []ShelfPeriod{{-5, 9}, {90, 200}, {150, 1000}, {500, 900}, {3000, 2000}} {
 		b.AddShelfPeriod(p)
 	}
@@ -52,35 +48,4 @@ func TestShelfPeriodsAddUpWithoutOverlapping(t *testing.T) {
 	if got := img.RevokedNodes(); len(got) != 2 {
 		t.Errorf("the revoked nodes are %v", got)
 	}
-	for r := range img.Revocations(SystemTenant) {
-		testutil.Must(t, r.CheckShelfPeriod())
-	}
-}
-
-func TestShelfPeriodFormat(t *testing.T) {
-	r := ShelfPeriod{FromMs: 1772330400000, ToMs: 1773021600000}.encode()
-	testutil.Fixture(t, "shelf-period", fmt.Appendf(nil, "%s %s %d\n", r.Tenant, r.Principal, r.At))
-	for principal, valid := range map[string]bool{
-		"shelf/1/9": true, "shelf/1/10": false, "shelf/1/-1": false, "shelf/1/09": false, "shelf/1/": false, "shelf/2/9": false,
-	} {
-		if err := (&Revocation{Tenant: SystemTenant, Principal: principal, At: 10}).CheckShelfPeriod(); (err == nil) != valid {
-			t.Errorf("%s: got %v", principal, err)
-		}
-		testutil.Must(t, (&Revocation{Tenant: "t", Principal: principal}).CheckShelfPeriod())
-	}
-}
-
-func FuzzShelfPeriod(f *testing.F) {
-	f.Add("1/1772330400000", int64(1773021600000))
-	f.Fuzz(func(t *testing.T, name string, at int64) {
-		r := &Revocation{Tenant: SystemTenant, Principal: shelfPrefix + name, At: at}
-		if r.CheckShelfPeriod() != nil {
-			return
-		}
-		b := NewBuilder(NewImage(nil))
-		b.PutRevocation(r)
-		if s := b.Current().ShelfTime(); len(s) != 1 || *s[0].encode() != *r || s.ExtendMs(1, at) <= 1 {
-			t.Errorf("%+v was accepted, and read as %v", r, s)
-		}
-	})
 }

@@ -291,7 +291,7 @@ type UpdateTier struct {
 // RecordCommits sets Topic.HasCommits. It fails with InvalidRequest if the topic is tiered.
 type RecordCommits struct {
 	Topic ids.TopicID
-	// One of these may be set, from MetadataV3 on. It is stored unless the topic already has commits.
+	// One of these may be set. It is stored unless the topic already has commits.
 	BeganWithCommit, BeganWithEvents bool
 }
 

@@ -120,8 +120,8 @@ type Topic struct {
 	// HasCommits means that a native commit was written, so the topic cannot be tiered. Metadata version 1
 	// did not record that.
 	HasCommits bool `rpc:"-"`
-	// At most one of these is set, from MetadataV3 on. They tell whether the first commit went to a partition without
-	// earlier records; see storesState. A topic that had commits before has neither.
+	// At most one of these is set. They tell whether the first commit went to a partition without earlier records; see
+	// storesState. A topic that had commits at metadata version 2 has neither.
 	BeganWithCommit bool `rpc:"-"`
 	BeganWithEvents bool `rpc:"-"`
 

@@ -135,8 +135,7 @@ func (m *Image) AccessVersion() uint64 { return m.accessVersion }
 
 func (b *Builder) accessChanged() bool {
 	return b.ownTenants || b.m.policies != b.base.policies || b.m.groupings != b.base.groupings ||
-		b.m.users != b.base.users || b.m.revocations != b.base.revocations || b.deletedLogin ||
-		b.m.metadataVersion != b.base.metadataVersion // the meaning of rules depends on it
+		b.m.users != b.base.users || b.m.revocations != b.base.revocations || b.deletedLogin
 }
 
 // PutUser adds or replaces a user.

@@ -16,11 +16,13 @@ type MetadataVersion uint32
 // Metadata versions. See controller/FORMAT.md before adding one.
 const (
 	MetadataNone MetadataVersion = 0 // an empty image
-	MetadataV1   MetadataVersion = 1 // Felix 0.1.0; a cluster migrates to MetadataV2 before it serves
+	MetadataV1   MetadataVersion = 1 // Felix 0.1.0
 	MetadataV2   MetadataVersion = 2 // Felix 0.2.0 and 0.3.0
 	MetadataV3   MetadataVersion = 3 // Felix 0.4.0
 	MetadataV4   MetadataVersion = 4 // Felix 0.5.0
 
+	// MetadataOldest is the lowest version at which a node serves. A cluster migrates an earlier one when it starts.
+	MetadataOldest = MetadataV3
 	MetadataLatest = MetadataV4
 	// MetadataReleased is the version of the last release. A later one may still change incompatibly.
 	MetadataReleased = MetadataV3

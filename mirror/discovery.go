@@ -289,7 +289,7 @@ func (d *discovery) selectConfigs(topic string, list []kmsg.DescribeConfigsRespo
 	}
 	// On a copy, seven days count as built-in, so this config must carry the source's choice.
 	_, set := configs[kafkaconfig.RetentionJobsBytes]
-	if !set && d.version >= metadata.MetadataV3 && choseSevenDays(list) {
+	if !set && choseSevenDays(list) {
 		configs[kafkaconfig.RetentionJobsBytes] = "0"
 	}
 	return configs

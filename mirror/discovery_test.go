@@ -57,14 +57,20 @@ func TestSchemaValidationIsCopiedOnlyWithTheRegistry(t *testing.T) {
 		{Name: kafkaconfig.ValueSubjectStrategy, Value: new("RecordNameStrategy"), Source: kmsg.ConfigSourceDynamicTopicConfig},
 		{Name: "cleanup.policy", Value: new("compact"), Source: kmsg.ConfigSourceDynamicTopicConfig},
 	}
+	// No config needs the latest version, so these stand in.
+	for _, c := range configs[:2] {
+		def := kafkaconfig.TopicConfigByName(c.Name)
+		def.Since = uint32(metadata.MetadataV4)
+		t.Cleanup(func() { def.Since = 0 })
+	}
 	for _, c := range []struct {
 		registry string
 		version  metadata.MetadataVersion
 		skipped  string // a part of the reason
 	}{
-		{"http://source", metadata.MetadataV3, ""},
-		{"", metadata.MetadataV3, "schema registry"},
-		{"http://source", metadata.MetadataV2, metadata.MetadataV3.FinalizeCommand()},
+		{"http://source", metadata.MetadataV4, ""},
+		{"", metadata.MetadataV4, "schema registry"},
+		{"http://source", metadata.MetadataV3, metadata.MetadataV4.FinalizeCommand()},
 	} {
 		b := metadata.NewBuilder(metadata.NewImage(nil))
 		b.SetMetadataVersion(c.version)

@@ -15,7 +15,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/groups"
-	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/pace"
@@ -393,9 +392,6 @@ func (s *Service) followQueues(ctx context.Context, group string, positions []co
 	var calls errgroup.Group
 	calls.SetLimit(maxConcurrentCalls)
 	for _, o := range positions {
-		if o.Offset == queue.RetiredPosition && s.opts.Controller.Image().MetadataVersion() < metadata.MetadataV3 {
-			o.Offset = ids.NoOffset // a leader of an earlier release would move the queue to its oldest job
-		}
 		calls.Go(func() error {
 			isLocal, err := s.opts.Queues.Follow(ctx, o.Shard, group, o.Offset)
 			if isLocal {

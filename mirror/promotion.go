@@ -160,10 +160,6 @@ func (t *tracker) copyLastSchemas(
 func (t *tracker) copyLastSchedules(
 	ctx context.Context, m *metadata.Mirror, control *client, r *round, snap *sourceSnapshot, promoting []*metadata.Topic,
 ) error {
-	// Without the version no schedule can be stored, which the findings have reported.
-	if t.opts.Controller.Image().MetadataVersion() < metadata.MetadataV3 {
-		return nil
-	}
 	// Repeating a slow copy would keep the promotion from ending.
 	if r.schedulesCopied.After(r.promotion.since) {
 		return nil

@@ -21,8 +21,8 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// If both clusters have metadata version 3, a snapshot holds the changes of each queue's state, in pages. They are read
-// before the snapshot's ends, so the records that they name are here when it applies. See docs/design/mirrors.md.
+// If the source offers them, a snapshot holds the changes of each queue's state, in pages. They are read before the
+// snapshot's ends, so the records that they name are here when it applies. See docs/design/mirrors.md.
 
 const (
 	// firstPageEntries is small, so that one request can ask about many queues, most of which have few changes.

@@ -59,23 +59,6 @@ func TestPromotionWaitsForTheStateOfAQueue(t *testing.T) {
 	}
 }
 
-func TestOnlyPositionsAreCopiedUntilTheVersionIsFinalized(t *testing.T) {
-	runWithGroups(t, func(f *fixture, _ *groupSource) {
-		requests := f.offerQueueState("")
-		f.meta.edit(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV2) })
-		f.start()
-		f.wait(2 * trackInterval)
-		if got := f.groupWarnings(); len(got) != 1 || requests.Load() > 0 || f.queuePosition("q", "orders") != 2 {
-			t.Errorf("got %d requests for pages, and the warnings %q", requests.Load(), got)
-		}
-		f.meta.edit(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV3) })
-		f.wait(2 * trackInterval)
-		if got := f.groupWarnings(); len(got) != 0 || requests.Load() == 0 {
-			t.Errorf("after finalizing, got %d requests for pages, and the warnings %q", requests.Load(), got)
-		}
-	})
-}
-
 func TestQueueThatIsUsedHereNeedsNoPages(t *testing.T) {
 	runWithGroups(t, func(f *fixture, _ *groupSource) {
 		requests := f.offerQueueState("")

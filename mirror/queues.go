@@ -176,7 +176,7 @@ func (snap *sourceSnapshot) queueRisks() (risks []note) {
 }
 
 // repeatedJobs describes the queues that may run finished jobs again after a stop, because only the position of their
-// oldest unfinished job is copied. That is the case until both clusters have metadata version 3.
+// oldest unfinished job is copied. That is the case unless the source is Felix at metadata version 3 or later.
 func (snap *sourceSnapshot) repeatedJobs(usable map[string]*metadata.Topic) (risks []note) {
 	for _, name := range slices.Sorted(maps.Keys(snap.groups)) {
 		g, later := snap.groups[name], map[string]ids.Offset{}
@@ -195,7 +195,7 @@ func (snap *sourceSnapshot) repeatedJobs(usable map[string]*metadata.Topic) (ris
 			if n := later[topic]; n > 0 {
 				risks = append(risks, note{Topic: topic, Text: fmt.Sprintf("queue %.200q of %s continues at its oldest "+
 					"unfinished job, so up to %d later jobs run again even if they were finished or cancelled: first let "+
-					"it finish, or finalize metadata_v3 on both clusters if the source is Felix", name, topic, n)})
+					"it finish, or finalize metadata_v3 on the source if that is Felix", name, topic, n)})
 			}
 		}
 	}

@@ -96,7 +96,6 @@ func (c *stopCheck) checkSchedules() {
 	for _, name := range c.MirrorCheck.Topics {
 		// A promotion reads the schedules before it completes, so only a failover depends on what is known now.
 		switch s := c.tracked.schedulesOf(name); {
-		case s.Problem == errSchedulesNeedV3.Error(): // none has been copied
 		case s.Exist:
 			scheduled = append(scheduled, name)
 		case c.Failover && (s.Problem != "" || !c.tracked.SchedulesChecked):
@@ -133,8 +132,6 @@ func (c *stopCheck) checkScheduleCopy(s scheduleStatus) {
 		cause = ": " + s.Problem
 	}
 	switch {
-	case s.Problem == errSchedulesNeedV3.Error():
-		c.add(kind, s.Topic, false, "the schedules of %s are not copied, and will be missing%s", s.Topic, cause)
 	case !c.Failover:
 		// An unreadable source and a pause have their own findings.
 		if s.Lasting && c.tracked.Error == "" && !c.m.Paused {

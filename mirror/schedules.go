@@ -34,7 +34,6 @@ const (
 var (
 	errSchedulesBehind = errors.New("they are still being copied")
 	errSchedulesPaused = errors.New("the mirror is paused")
-	errSchedulesNeedV3 = errors.New("this cluster cannot store them until you run felixctl features finalize metadata_v3")
 )
 
 // sourceKind is the software of a source.
@@ -319,18 +318,14 @@ func (t *tracker) applySchedulePage(ctx context.Context, c *scheduleCopy, encode
 		return errMalformedSchedules
 	}
 	sourceHasNone := page.Next == schedule.Checkpoint{}
-	canStore := t.opts.Controller.Image().MetadataVersion() >= metadata.MetadataV3
 	switch {
 	case page.Topic != c.topic.Mirror.SourceID:
 		return errors.New("the topic was deleted and created again on the source")
 	case !sourceHasNone:
 		c.presence = hasSchedules // before the page applies, because a call that fails may have applied it
-	case c.presence == hasNoSchedules || !canStore:
+	case c.presence == hasNoSchedules:
 		c.presence = hasNoSchedules
 		return nil
-	}
-	if !canStore {
-		return errSchedulesNeedV3
 	}
 	checkpoint, err := t.opts.Schedules.ApplyPage(ctx, schedule.PageUpdate{Topic: c.topic.ID, Page: encoded})
 	if err != nil {

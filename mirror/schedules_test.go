@@ -218,27 +218,3 @@ func TestSourceThatCannotHaveSchedulesChangesNothing(t *testing.T) {
 		})
 	}
 }
-
-func TestStandbyWithoutTheVersionWarnsOfTheSchedulesThatItLacks(t *testing.T) {
-	for _, exist := range []bool{true, false} {
-		runWithSchedules(t, func(f *fixture, s *scheduleSides) {
-			want := []string{"finalize metadata_v3"}
-			if !exist {
-				s.page.Next, want = schedule.Checkpoint{}, nil
-			}
-			f.meta.edit(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV2) })
-			f.start()
-			f.wait(trackInterval)
-			f.expectScheduleFindings(mirrortypes.Stop{}, want...)
-			f.expectScheduleFindings(mirrortypes.Stop{Failover: true}, want...)
-			f.promote(time.Hour)
-			f.wait(2 * quietTime)
-			f.expectMirrorState("orders", metadata.MirrorStopped)
-			s.locked(func() {
-				if s.applied != 0 {
-					t.Errorf("applied %d pages", s.applied)
-				}
-			})
-		})
-	}
-}

@@ -85,15 +85,12 @@ func (t *tracker) readPositions(ctx context.Context, m *metadata.Mirror, control
 		snap.problem = err.Error()
 		return snap
 	}
-	// Until the version is finalized, a partition's leader may be a release that cannot apply a page.
-	if image.MetadataVersion() >= metadata.MetadataV3 {
-		t.addQueueStates(snap, followed)
-		// An older snapshot that still waits takes the place of this one, except for the topics that have stopped.
-		if r.pending != nil {
-			followed = slices.DeleteFunc(followed, (*metadata.Topic).Copying)
-		}
-		t.readQueueStates(ctx, control, snap, followed)
+	t.addQueueStates(snap, followed)
+	// An older snapshot that still waits takes the place of this one, except for the topics that have stopped.
+	if r.pending != nil {
+		followed = slices.DeleteFunc(followed, (*metadata.Topic).Copying)
 	}
+	t.readQueueStates(ctx, control, snap, followed)
 	return snap
 }
 

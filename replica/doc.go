@@ -84,8 +84,8 @@
 // # Withdrawing a follower
 //
 // With one node down, a power failure on a second one would leave a single intact replica of three, and the fence would
-// wait for the dead node. But that node has nothing that the other two have not had. From metadata version 3 on, the
-// leader of a Quorum shard records that by withdrawing the follower (link.mayWithdraw). It keeps this invariant:
+// wait for the dead node. But that node has nothing that the other two have not had. The leader of a Quorum shard
+// records that by withdrawing the follower (link.mayWithdraw). It keeps this invariant:
 //
 // Each committed record has been stored by a majority of the replica set that includes no withdrawn replica.
 //

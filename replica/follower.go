@@ -9,7 +9,6 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
-	"github.com/felixlog/felix/metadata"
 )
 
 // followerState is the state of a follower in one leader epoch.
@@ -84,7 +83,7 @@ func (s *shard) stateMessage() Message {
 	}
 	msg.Logs, msg.NoFailback = s.logStates(), s.m.failback.active.Load()
 	msg.Consumers, msg.Loading = s.follow.consumers, s.loading()
-	msg.Loaded = s.logs[ids.RecordLog].load.state == Loaded && s.m.image.Load().MetadataVersion() >= metadata.MetadataV3
+	msg.Loaded = s.logs[ids.RecordLog].load.state == Loaded
 	// A new leader may stop waiting for a Lost replica because of these positions; see coveredByOthers. If they were
 	// too low, it could start without committed records, so a replica that does not know them stays Unavailable.
 	measured := s.disk.files == unloaded && s.disk.unopened != nil

@@ -104,9 +104,7 @@ func (m *Manager) ApplyImage(img *metadata.Image) {
 		return
 	}
 	sameNodes := slices.Equal(old.Nodes(), img.Nodes()) && old.Tiering().SameStores(img.Tiering())
-	if old.MetadataVersion() != img.MetadataVersion() {
-		m.updateAll((*shard).scheduleState) // the version determines what a follower reports and a leader proposes
-	} else if !sameNodes || old.PlacementPaused() != img.PlacementPaused() {
+	if !sameNodes || old.PlacementPaused() != img.PlacementPaused() {
 		m.advanceAll() // a handover may have become possible
 	}
 }

@@ -1,7 +1,5 @@
 package replica
 
-import "github.com/felixlog/felix/metadata"
-
 // This file decides when the leader of a Quorum shard withdraws a follower whose node is down, so that a later fence
 // need not wait for it. See "Withdrawing a follower" in the package comment for why that is safe.
 
@@ -26,9 +24,6 @@ func (l *link) absentFromQuorum(st standing) bool {
 func (l *link) mayWithdraw() bool {
 	s := l.shard
 	img := s.m.image.Load()
-	if img.MetadataVersion() < metadata.MetadataV3 {
-		return false // a leader of an earlier release would count a withdrawn follower toward its commits
-	}
 	// The follower cannot count again without the controller, so a brief partition or pause must not withdraw it.
 	if node, _ := img.Node(l.broker); node.Live || !l.lag.lagging {
 		return false

@@ -189,22 +189,6 @@ func TestFollowerIsNotWithdrawnWhileItsNodeIsLive(t *testing.T) {
 	e.sim.require(!e.proposesWithdrawal(), "a brief partition makes commits depend on the controller")
 }
 
-func TestFollowerIsWithdrawnOnlyFromMetadataVersion3On(t *testing.T) {
-	e := newQuorumProposals(t)
-	setVersion := func(v metadata.MetadataVersion) {
-		b := metadata.NewBuilder(e.sim.image)
-		b.SetMetadataVersion(v)
-		e.sim.image = b.Build(e.sim.image.Version() + 1)
-		e.spreadImage()
-	}
-	setVersion(metadata.MetadataV2)
-	e.declareDown(3)
-	e.storeProposals()
-	e.sim.require(len(e.partition().Withdrawn()) == 0, "a leader of the previous release would count the follower")
-	setVersion(metadata.MetadataV3)
-	e.sim.require(e.proposesWithdrawal(), "finalizing does not withdraw a follower that is already down")
-}
-
 func TestWithdrawnFollowerIsNoPartOfTheMajorityForAnotherWithdrawal(t *testing.T) {
 	e := newPendingWithdrawal(t, 3)
 	e.storeProposals()

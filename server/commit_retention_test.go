@@ -1,8 +1,9 @@
 package server_test
 
 import (
-	"cmp"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -11,8 +12,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/controller/raftstore"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/server/internal/recovery"
 )
 
 // stateFixture writes commits to a standalone node.
@@ -28,6 +34,31 @@ func (f stateFixture) commit(topic string) {
 func (f stateFixture) addEvent(topic string, age time.Duration) {
 	f.t.Helper()
 	f.must(f.kafka.ProduceSync(f.t.Context(), &kgo.Record{Topic: topic, Timestamp: time.Now().Add(-age)}).First())
+}
+
+// restartAtVersion2 restarts the node on the metadata that version 2 would have stored, which does not record how a
+// topic with commits began.
+func (f stateFixture) restartAtVersion2() {
+	f.must(nil, f.native.Close())
+	f.kafka.Close()
+	node := f.Nodes[0]
+	node.Stop()
+	stored, err := recovery.Check(node.DataDir())
+	f.must(nil, err)
+	image := stored.Image
+	b := metadata.NewBuilder(image)
+	b.SetMetadataVersion(metadata.MetadataV2)
+	for topic := range image.EachTopic {
+		next := topic.Clone()
+		next.BeganWithCommit, next.BeganWithEvents = false, false
+		b.ReplaceTopic(topic, next)
+	}
+	image = b.Build(image.Version() + 1)
+	dir := filepath.Join(node.DataDir(), "raft")
+	f.must(nil, os.RemoveAll(dir))
+	f.must(nil, raftstore.Create(dir, ids.NodeID(node.ID()), image.Version(), controller.EncodeSnapshot(image)))
+	node.Restart()
+	f.connect()
 }
 
 // wantStateAfterEightDays stops the node meanwhile, and expects the topics whose state is left.
@@ -53,13 +84,10 @@ func (f stateFixture) wantStateAfterEightDays(topics []string, want string) {
 
 func TestBuiltInRetentionKeepsTheStateOfCommits(t *testing.T) {
 	testutil.SlowWithRace(t)
-	for _, finalize := range []string{"before", "after", "never"} {
-		memnet.Run(t, "finalized "+finalize, func(t *testing.T) {
-			f, ctx := stateFixture{openRelease(t, "0.3.0", "standalone")}, t.Context()
+	for _, version := range []string{"latest", "2"} {
+		memnet.Run(t, "first commit at version "+version, func(t *testing.T) {
+			f, ctx := stateFixture{newReleaseFixture(t, "")}, t.Context()
 			f.startNodes(1)
-			if finalize == "before" {
-				f.finalizeLatestVersion()
-			}
 			topics := []string{"native", "state", "emptied", "mixed", "chosen"}
 			f.Nodes[0].CallAPI(http.MethodPost, "/v1/tenants/default/namespaces/default/streams",
 				map[string]any{"stream": "native", "durable": true, "shards": 1})
@@ -73,8 +101,8 @@ func TestBuiltInRetentionKeepsTheStateOfCommits(t *testing.T) {
 				f.commit(topic)
 				f.addEvent(topic, 0)
 			}
-			if finalize == "after" {
-				f.finalizeLatestVersion()
+			if version == "2" {
+				f.restartAtVersion2()
 				for _, topic := range topics {
 					f.commit(topic)
 				}
@@ -84,7 +112,7 @@ func TestBuiltInRetentionKeepsTheStateOfCommits(t *testing.T) {
 			f.wantAPI(status, "the state of each commit in topic mixed of tenant default expires after 7 days")
 			f.want("1", strings.Count(string(f.Nodes[0].CallAPI(http.MethodGet, status, nil)), "the state of each commit"))
 			f.wantAPI("/v1/tenants/default/namespaces/default/streams/native", `"max_age_seconds":-1`)
-			if finalize != "before" {
+			if version == "2" {
 				f.wantAPI(status, "no record expires in the partitions of topic state of tenant default")
 			}
 			f.wantStateAfterEightDays(topics, "native state emptied")
@@ -110,14 +138,9 @@ func TestCommitThatBecomesTheOldestRecordDoesNotEndTheRetentionOfAnEventStream(t
 
 func TestCommitAfterAnEventLeavesTheStateOfOtherPartitions(t *testing.T) {
 	testutil.SlowWithRace(t)
-	for _, release := range []string{"0.3.0", ""} {
-		memnet.Run(t, "created by "+cmp.Or(release, "this release"), func(t *testing.T) {
-			var f stateFixture
-			if release != "" {
-				f.releaseFixture = openRelease(t, release, "standalone")
-			} else {
-				f.releaseFixture = newReleaseFixture(t, "")
-			}
+	for _, version := range []string{"latest", "2"} {
+		memnet.Run(t, "first commit at version "+version, func(t *testing.T) {
+			f := stateFixture{newReleaseFixture(t, "")}
 			f.startNodes(1)
 			f.must(f.admin.CreateTopic(t.Context(), 2, 1, nil, "pay"))
 			commitAfterEvent := func() {
@@ -128,9 +151,9 @@ func TestCommitAfterAnEventLeavesTheStateOfOtherPartitions(t *testing.T) {
 				f.must(f.native.PublishIfTo(t.Context(), pay, other, 0, nil, []byte("event")))
 				f.must(f.native.Commit(t.Context(), pay, client.Commit{Shard: &other}))
 			}
-			if release != "" {
+			if version == "2" {
 				f.commit("pay")
-				f.finalizeLatestVersion()
+				f.restartAtVersion2()
 				commitAfterEvent()
 			} else {
 				commitAfterEvent()

@@ -333,9 +333,6 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
 	if err != nil {
 		return err
 	}
-	if err := n.seeder.EnsureMigrated(ctx); err != nil {
-		return err
-	}
 	if err := n.startAgreement(ctx); err != nil {
 		return fmt.Errorf("store the node's settings: %w", err)
 	}

@@ -3,17 +3,13 @@ package server_test
 import (
 	"errors"
 	"fmt"
-	"net/http"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/felixlog/felix/client"
-	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testhttp"
-	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/servertest"
 	"github.com/felixlog/felix/server/testcluster"
 )
@@ -43,31 +39,4 @@ func TestRestoreKeepsExactlyTheIDsOfItsRecords(t *testing.T) {
 	write(restored, "trimmed", 0, true)
 	write(restored, "kept", 1, true)
 	write(restored, "lost", 2, false)
-}
-
-func TestIDsAndOwnTimestampsRequireMetadataVersion3(t *testing.T) {
-	memnet.Test(t, func(t *testing.T) {
-		f := openRelease(t, "0.3.0", "standalone")
-		f.startNodes(1)
-		f.wantEnabledVersion(metadata.MetadataV2)
-		via := testhttp.Client{T: t, Addr: "default:" + releasePassword + "@" + f.Nodes[0].Addrs().HTTP}
-		const key, batch, timed = "Idempotency-Key: a", "POST /topics/ids/batch", `{"records":[{"partition":0,"timestamp_ms":1}]}`
-		for offset := range 2 {
-			resp := via.Expect(200, fmt.Sprint(`"offset":`, offset, ","), batch, timed, key)
-			if strings.Contains(resp.Body, "duplicate") || strings.Contains(resp.Body, `"timestamp_ms":1}`) {
-				t.Errorf("got %s", resp.Body)
-			}
-		}
-		finalize := metadata.MetadataV3.FinalizeCommand()
-		via.Expect(400, finalize, batch, `{"records":[{"id":"a"}]}`)
-		stream := client.Stream{Name: "ids"}
-		if _, err := f.native.PublishOnce(t.Context(), stream, "b", client.Record{}); !strings.Contains(fmt.Sprint(err), finalize) {
-			t.Errorf("got %v", err)
-		}
-
-		f.Nodes[0].CallAPI(http.MethodPost, "/v1/fleet/features/"+metadata.MetadataV3.FeatureName()+"/finalize", nil)
-		via.Expect(200, `"offset":2,"timestamp_ms":1,"duplicate":false`, batch, timed, key)
-		_, err := f.native.PublishOnce(t.Context(), stream, "b", client.Record{})
-		f.must(nil, err)
-	})
 }

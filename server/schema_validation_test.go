@@ -270,34 +270,6 @@ func TestSchemaIDThatARestoreHasLostIsRejectedUntilItIsRegisteredAgain(t *testin
 	via.Expect(200, `"offset":1`, write, string(withSchemaID(registerOn(t, restored, "orders-value", "Lost"), "")))
 }
 
-func TestSchemaValidationRequiresMetadataVersion3(t *testing.T) {
-	memnet.Test(t, func(t *testing.T) {
-		f := openRelease(t, "0.3.0", "standalone")
-		f.startNodes(1)
-		f.wantEnabledVersion(metadata.MetadataV2)
-		create := func(name, value string) error {
-			resp, err := f.admin.CreateTopic(t.Context(), 1, 1, map[string]*string{name: &value}, name)
-			if err != nil {
-				return errors.New(resp.ErrMessage)
-			}
-			return nil
-		}
-		configs := map[string]string{
-			kafkaconfig.KeySchemaValidation: "true", kafkaconfig.KeySubjectStrategy: "RecordNameStrategy",
-			kafkaconfig.ValueSchemaValidation: "true", kafkaconfig.ValueSubjectStrategy: "RecordNameStrategy",
-		}
-		for name, value := range configs {
-			if err := create(name, value); !strings.Contains(fmt.Sprint(err), metadata.MetadataV3.FinalizeCommand()) {
-				t.Errorf("%s: got %v", name, err)
-			}
-		}
-		f.Nodes[0].CallAPI(http.MethodPost, "/v1/fleet/features/"+metadata.MetadataV3.FeatureName()+"/finalize", nil)
-		for name, value := range configs {
-			testutil.Must(t, create(name, value))
-		}
-	})
-}
-
 func TestSchemaValidationIsRejectedIfTheRegistryIsOff(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		s := servertest.Start(t, servertest.WithSetting("schema_registry.listen", ""))

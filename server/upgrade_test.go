@@ -157,30 +157,27 @@ func TestServerStartsOnTheDataOfEveryRelease(t *testing.T) {
 	}
 }
 
-func TestClusterMigratesMetadataVersion1WhileANodeIsDown(t *testing.T) {
+func TestClusterStartsOnTheDataOfEveryReleaseWhileANodeIsDown(t *testing.T) {
 	testutil.SlowWithRace(t)
-	memnet.Test(t, func(t *testing.T) {
-		f := openRelease(t, "0.1.0", "cluster")
-		all := f.newCluster(3)
-		f.Cluster = &servertest.Cluster{Nodes: all.Nodes[1:]}
-		f.Start()
-		f.connect()
-		f.wantEnabledVersion(metadata.MetadataV2)
-		f.checkQueue(t.Context())
-		f.checkTransactions(t.Context())
-		f.checkOffsets(t.Context())
-		f.checkSchemas(t.Context())
+	releases, err := os.ReadDir(releasesDir)
+	testutil.Must(t, err)
+	for _, release := range releases {
+		memnet.Run(t, release.Name(), func(t *testing.T) {
+			f := openRelease(t, release.Name(), "cluster")
+			all := f.newCluster(3)
+			f.Cluster, f.down = &servertest.Cluster{Nodes: all.Nodes[1:]}, 1
+			f.Start()
+			f.connect()
+			f.checkStoredStates()
 
-		all.Start()
-		f.Cluster = all
-		f.checkTopics(t.Context())
-		f.checkCache(t.Context())
-		f.finalizeLatestVersion()
-	})
+			all.Start()
+			f.Cluster, f.down = all, 0
+			f.finalizeLatestVersion()
+		})
+	}
 }
 
-// No broker registers here, so the migration needs a command of its own.
-func TestControllersMigrateMetadataVersion1WithoutABroker(t *testing.T) {
+func TestControllersMigrateWithoutABroker(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		f := openRelease(t, "0.1.0", "cluster")
 		f.Cluster = f.newCluster(3)
@@ -191,7 +188,7 @@ func TestControllersMigrateMetadataVersion1WithoutABroker(t *testing.T) {
 			}
 		}
 		f.Start()
-		f.wantEnabledVersion(metadata.MetadataV2)
+		f.wantEnabledVersion(metadata.MetadataV3)
 	})
 }
 
@@ -204,6 +201,11 @@ func openRelease(t *testing.T, release, layout string) releaseFixture {
 
 func (f releaseFixture) startAndCheck(nodes int) {
 	f.startNodes(nodes)
+	f.checkStoredStates()
+	f.finalizeLatestVersion()
+}
+
+func (f releaseFixture) checkStoredStates() {
 	ctx, cancel := context.WithTimeout(f.t.Context(), 5*time.Minute)
 	defer cancel()
 	for _, state := range storedStates {
@@ -211,12 +213,7 @@ func (f releaseFixture) startAndCheck(nodes int) {
 			state.check(f, ctx)
 		}
 	}
-	if f.has(beforeVersion3) {
-		f.wantEnabledVersion(metadata.MetadataV3)
-	} else {
-		f.wantEnabledVersion(metadata.MetadataV2)
-		f.finalizeLatestVersion()
-	}
+	f.wantEnabledVersion(metadata.MetadataV3)
 }
 
 // extendBackup verifies the release's backup, takes a new one on top of it, and prunes the old one.
@@ -288,6 +285,7 @@ type releaseFixture struct {
 	dir      string
 	release  string // that wrote the data
 	restored bool   // the data comes from the backup
+	down     int    // the number of nodes that are not in Nodes
 	provider releaseProvider
 }
 
@@ -448,7 +446,7 @@ func (f releaseFixture) checkTopics(ctx context.Context) {
 	topics, err := f.admin.ListTopics(ctx)
 	names := slices.DeleteFunc(topics.Names(), regexp.MustCompile(`^v\d-`).MatchString)
 	f.want("[changed compacted events idempotent jobs payments] 2 <nil>", names, len(topics["events"].Partitions), err)
-	f.want(fmt.Sprint(len(f.Nodes)), topics["events"].Partitions.NumReplicas())
+	f.want(fmt.Sprint(len(f.Nodes)+f.down), topics["events"].Partitions.NumReplicas())
 	described, err := f.admin.DescribeTopicConfigs(ctx, "compacted")
 	f.must(nil, err)
 	configs := map[string]string{}

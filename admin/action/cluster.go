@@ -24,7 +24,7 @@ var (
 	inspectMethod = rpc.NewMethod[api.ShardQuery, api.ShardState]("Actions.Inspect", rpc.Control)
 	applyMethod   = rpc.NewMethod[api.ShardChange, rpc.Empty]("Actions.Apply", rpc.Control)
 
-	errNotServed = errcode.New(errcode.NotReady, "its leader is restarting, or has yet to be upgraded")
+	errNotServed = errcode.New(errcode.NotReady, "its leader is starting or stopping")
 	errNoAnswer  = errcode.New(errcode.NoLeader, "its leader did not respond: see felixctl cluster status")
 )
 

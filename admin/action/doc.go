@@ -5,5 +5,5 @@
 // This package may change in any release; see docs/reference/compatibility.md.
 //
 // A call names a shard by the ID of its topic, so it never reaches a topic that was created again. Only controllers may
-// make the calls. A node of 0.3.0 does not have them, and the caller then gets an error that says so.
+// make the calls.
 package action

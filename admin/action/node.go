@@ -163,8 +163,6 @@ func (h handler) apply(ctx context.Context, _ ids.NodeID, c api.ShardChange) (no
 		_, _, err = q.Seek(ctx, c.Offset, false)
 	case api.QueueRetire:
 		_, err = q.Retire(ctx)
-	case api.QueueDelete:
-		_, err = q.Delete(ctx)
 	default:
 		err = errUnknownKind
 	}

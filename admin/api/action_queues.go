@@ -260,19 +260,11 @@ func (q queueAction) planDeletion(out *apitypes.QueueDeletion) (changes []ShardC
 	}
 	out.UnfinishedJobs, out.InUse = sum.Unfinished, q.inUse(sum.Claimed)
 	out.Summary = "delete " + q.String() + describeQueueContents(sum.Unfinished, sum.DeadLetters)
-	kind := QueueRetire
 	out.Afterwards = "its workers fail for seven days, unless you create it again with felixctl queue seek"
-	if q.image.MetadataVersion() < metadata.MetadataV3 {
-		kind, out.Afterwards = QueueDelete, "a running worker creates it again, and repeats all jobs"
-		if out.InUse == "" {
-			out.InUse = fmt.Sprintf("a running worker would create %s again, and repeat its finished jobs: upgrade every "+
-				"node and run felixctl features finalize metadata_v3, or stop the workers first", q)
-		}
-	}
 	out.Request.Group, out.Request.MaxDeadLetters = q.group, limitFor(sum.DeadLetters)
 	out.Request.Guard = apitypes.Guard{TopicID: q.topic.ID.String(), UnfinishedJobs: anyIfSome(out.UnfinishedJobs)}
 	for _, query := range queries {
-		changes = append(changes, ShardChange{Kind: kind, Shard: query.Shard, Queue: q.group})
+		changes = append(changes, ShardChange{Kind: QueueRetire, Shard: query.Shard, Queue: q.group})
 	}
 	return changes, sum.DeadLetters, nil
 }

@@ -85,7 +85,7 @@ const (
 	ShardTrim ShardChangeKind = iota + 1
 	QueueSeek
 	QueueRetire // deletes a queue, and keeps its workers from creating it again
-	QueueDelete
+	_           // reserved: 0.4.0 takes it for a deletion that leaves no marker
 )
 
 // inspect returns the result of each query. Its error is that of the first one that has failed.

@@ -14,9 +14,6 @@ import (
 
 // A destructive action first works out its effect, which is all that a dry run does. The result includes a request that
 // pins down that effect. See "Destructive actions" in docs/reference/control-api.md.
-//
-// The actions have routes of their own, because a node of 0.3.0 ignores an unknown parameter of the older ones. It
-// would take the dry run of a deletion for the deletion.
 
 // maxListed limits the partitions or topics that a summary names.
 const maxListed = 10

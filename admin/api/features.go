@@ -119,8 +119,9 @@ func finalizeFeature(c *call) (response, error) {
 		return response{}, err
 	}
 	out := apitypes.Finalized{Feature: name, DryRun: dryRun, Lacking: lacking, ServingNodes: servingNodes(c.image)}
-	if f, isVersion := cmd.(metadata.FinalizeMetadataVersion); isVersion {
-		out.Warning = finalizeWarning(c.image, f.Version)
+	if f, isVersion := cmd.(metadata.FinalizeMetadataVersion); isVersion && f.Version > metadata.MetadataReleased {
+		out.Warning = fmt.Sprintf("metadata version %d has not been released, so later builds may be unable to read "+
+			"this cluster's data", f.Version)
 	}
 	switch {
 	case slices.Contains(featureNames(c.image.Features(), c.image.MetadataVersion()), name):
@@ -135,21 +136,6 @@ func finalizeFeature(c *call) (response, error) {
 		err = c.finalize(cmd, dryRun)
 	}
 	return ok(out), err
-}
-
-// finalizeWarning returns the risks of finalizing v, or "".
-func finalizeWarning(m *metadata.Image, v metadata.MetadataVersion) string {
-	var warnings []string
-	if v > metadata.MetadataReleased {
-		warnings = append(warnings, fmt.Sprintf("metadata version %d has not been released, so later builds may be "+
-			"unable to read this cluster's data", v))
-	}
-	if v >= metadata.MetadataV3 && m.MetadataVersion() < metadata.MetadataV3 {
-		if warning := groupDenialWarning(m); warning != "" {
-			warnings = append(warnings, warning)
-		}
-	}
-	return strings.Join(warnings, "; ")
 }
 
 // finalize applies or previews cmd.

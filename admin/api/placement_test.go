@@ -72,8 +72,8 @@ func TestPlacementReportsDownNode(t *testing.T) {
 	}
 	checkJSON(t, r.expect(200, "GET", "/v1/fleet/features", operator, ""),
 		`{"supported":["dense_offsets","fenced_caches","generation_start","lease_free_reads","majority_ack","metadata_v1",
-		"metadata_v2","metadata_v3"],
-		"enabled":["generation_start","metadata_v1","metadata_v2","metadata_v3"],"serving_nodes":2}`)
+		"metadata_v2","metadata_v3","metadata_v4"],
+		"enabled":["generation_start","metadata_v1","metadata_v2","metadata_v3","metadata_v4"],"serving_nodes":2}`)
 }
 
 func TestShardMoveErrorCodes(t *testing.T) {

@@ -169,14 +169,10 @@ func (h *healthView) formerCopy(s shard, b ids.BrokerID) string {
 // laterEpochRemedy returns the advice for a replica whose log has a later leader epoch than the metadata.
 func laterEpochRemedy(m *metadata.Image) string {
 	const cause = "its files are intact, but the metadata has gone back; "
-	switch {
-	case !slices.ContainsFunc(m.Nodes(), func(n metadata.Node) bool { return n.PeerAddr != "" }):
+	if !slices.ContainsFunc(m.Nodes(), func(n metadata.Node) bool { return n.PeerAddr != "" }) {
 		return cause + "stop the node, and put its newer raft directory back or run felix log repair"
-	case m.MetadataVersion() < metadata.MetadataV3:
-		return cause + `delete nothing, and see "Metadata differs" in docs/guides/recovery.md`
-	default:
-		return cause + "the partition continues from this log as soon as the node reaches the controllers"
 	}
+	return cause + "the partition continues from this log as soon as the node reaches the controllers"
 }
 
 // faultRemedy returns the advice for the storage fault f of a replica of s.

@@ -24,8 +24,7 @@ func getSchemaRejections(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	// Before this version no topic validates, and a broker may not have the call.
-	if c.image.MetadataVersion() < metadata.MetadataV3 || c.server.opts.SchemaRejections == nil {
+	if c.server.opts.SchemaRejections == nil {
 		return ok(apitypes.SchemaRejections{}), nil
 	}
 	return ok(c.server.opts.SchemaRejections(c.ctx, t.ID)), nil

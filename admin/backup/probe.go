@@ -25,7 +25,7 @@ const (
 
 // Prober is a distant Source. One call replaces the reads that show that many logs have no new records.
 type Prober interface {
-	// Probe returns the result of RunProbes, or errors.ErrUnsupported if the server lacks that.
+	// Probe returns the result of RunProbes.
 	Probe(ctx context.Context, probes []Probe) ([]byte, error)
 }
 
@@ -144,7 +144,7 @@ func (c *creation) copyUnchanged(
 	if err := copying.Wait(); err != nil { // it has canceled the probes, so it comes first
 		return nil, err
 	}
-	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
+	if err != nil {
 		return nil, fmt.Errorf("check %s for changes: %w", unit, err)
 	}
 	for i, id := range list {

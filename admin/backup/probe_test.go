@@ -73,7 +73,6 @@ func TestOnlyChangedLogsNeedRequestsOfTheirOwn(t *testing.T) {
 	const logs, changed = 250, 170
 	errDown := errors.New("the leader is down")
 	for name, tt := range map[string]struct {
-		log           quietLog // the changed log at the second backup
 		probeErr      error
 		reads, probes int32
 		newChunks     int

@@ -30,7 +30,7 @@ func loadSchedules(r *request) (any, error) {
 		return nil, err
 	}
 	list := scheduleList{ListCommand: listSchedulesCommand(r).String(), SetCommand: setScheduleCommand(r).String()}
-	// The other tabs stay in reach if the user may not read the topic, or the cluster has yet to finish an upgrade.
+	// The other tabs stay in reach if the user may not read the topic.
 	err = list.load(r)
 	list.Problem = messageOf(r.requiring(err, auth.StreamSubscribe, auth.StreamObject, r.namespace(), r.path("stream")))
 	page.Body = list

@@ -39,9 +39,6 @@ func (c Cluster) KeepSchedules(
 	ctx context.Context, tenant string, selects func(t *metadata.Topic, author string) bool,
 ) (unavailable int) {
 	m := c.Image()
-	if m.MetadataVersion() < metadata.MetadataV3 {
-		return 0 // there are no schedules
-	}
 	ctx, cancel := context.WithTimeout(ctx, keepTimeout)
 	defer cancel()
 	keep := func(id ids.ShardID) error {

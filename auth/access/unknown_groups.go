@@ -15,8 +15,6 @@ func hasUnknownGroups(m *metadata.Image, tenant string, o *auth.Origin) bool {
 		return false
 	}
 	switch issuer := m.Tenant(tenant).Issuer(o.Issuer); {
-	case m.MetadataVersion() < metadata.MetadataV3:
-		return false // the option that turns this off cannot be stored yet
 	case issuer == nil:
 		return true // its sessions are revoked anyway
 	case issuer.GroupsClaim == "":

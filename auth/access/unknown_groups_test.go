@@ -12,13 +12,6 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-func (f *fixture) finalize(v metadata.MetadataVersion) {
-	b := metadata.NewBuilder(f.image)
-	b.SetMetadataVersion(v)
-	f.image = b.Build(f.image.Version() + 1)
-	f.latest = f.image
-}
-
 func (p *provider) changeIssuer(change func(*metadata.Issuer)) {
 	issuer := *p.image.Tenant("t").Issuer(issuerURL)
 	change(&issuer)
@@ -50,7 +43,6 @@ func TestTokenWithoutItsGroupsMeetsEveryGroupDenial(t *testing.T) {
 			p := newEmptyFixture(t).addProvider("")
 			core, logs := observer.New(zap.WarnLevel)
 			p.UseLogger(zap.New(core))
-			p.finalize(metadata.MetadataV2)
 			const readC, mayReadC = "kafka.read kafka-topic:t/c", "kafka.read:kafka-topic:t/c"
 			const readD, mayReadD = "kafka.read kafka-topic:t/d", "kafka.read:kafka-topic:t/d"
 			p.addRules(subjectPrincipal, readA, readB, readC)
@@ -77,8 +69,6 @@ func TestTokenWithoutItsGroupsMeetsEveryGroupDenial(t *testing.T) {
 					t.Errorf("logged %v", logged)
 				}
 			}
-			expect(false)
-			p.finalize(metadata.MetadataV3)
 			expect(tt.denied)
 			p.changeIssuer(func(i *metadata.Issuer) { i.GroupsOptional = true })
 			expect(tt.despiteOptional)
@@ -90,7 +80,6 @@ func TestTokenWithoutItsGroupsMeetsEveryGroupDenial(t *testing.T) {
 
 func TestSignInWithoutGroupsDoesNotShareThePermissionsOfOneWithAnEmptyList(t *testing.T) {
 	p := newEmptyFixture(t).addProvider("")
-	p.finalize(metadata.MetadataV3)
 	p.addRules(subjectPrincipal, readA)
 	p.addRules(auth.GroupSubject(issuerURL, "contractors"), "deny "+readA)
 	for _, groups := range []any{[]string{}, nil, []string{}} {
@@ -103,7 +92,6 @@ func TestSignInWithoutGroupsDoesNotShareThePermissionsOfOneWithAnEmptyList(t *te
 // Release 0.3.0 did not record whether the provider had sent the claim.
 func TestEarlierTokenMeetsEveryGroupDenialOnlyIfItListsNoGroup(t *testing.T) {
 	p := newEmptyFixture(t).addProvider("")
-	p.finalize(metadata.MetadataV3)
 	p.addRules("p", readA)
 	p.addRules(auth.GroupSubject(issuerURL, "contractors"), "deny "+readA)
 	for _, groups := range [][]string{nil, {"devs"}} {

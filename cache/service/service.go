@@ -123,7 +123,7 @@ func partitionOf(t *metadata.Topic, r *cache.Request, named int32) (int32, error
 // The results are redacted for client; see Redact.
 func (s *Caches) Do(ctx context.Context, client *auth.Identity, calls ...*Call) {
 	s.do(ctx, client, calls)
-	// A leader redacts what it returns to another node, but not if it runs 0.3.0.
+	// The results of this node's own shards have not been redacted yet. Repeating it for the others changes nothing.
 	for _, c := range calls {
 		Redact(client.Grants, client.Tenant, c.Namespace, c.Name, &c.Request, &c.Result)
 	}

@@ -125,6 +125,9 @@ func TestConnectRequiresTheServersFeatures(t *testing.T) {
 		"complete":        {authOK(wire.KnownFlags, all), nil},
 		"missing flag":    {authOK(wire.KnownFlags&^wire.FlagIdempotent, all), client.ErrUnsupported},
 		"missing feature": {authOK(wire.KnownFlags, all&^wire.FeatureGroupUpdateBatch), client.ErrUnsupported},
+		"no record IDs":   {authOK(wire.KnownFlags, all&^wire.FeaturePublishOnce), client.ErrUnsupported},
+		"no job states":   {authOK(wire.KnownFlags, all&^wire.FeatureGroupJobs), client.ErrUnsupported},
+		"no schedules":    {authOK(wire.KnownFlags, all&^wire.FeatureSchedules), client.ErrUnsupported},
 		"no negotiation":  {&wire.OK{}, client.ErrUnsupported},
 	} {
 		memnet.Run(t, name, func(t *testing.T) {
@@ -134,7 +137,7 @@ func TestConnectRequiresTheServersFeatures(t *testing.T) {
 			if err == nil {
 				must(t, c.Close())
 			}
-			if !errors.Is(err, tc.want) || err != nil && !strings.Contains(err.Error(), "upgrade it to Felix 0.3.0") {
+			if !errors.Is(err, tc.want) || err != nil && !strings.Contains(err.Error(), "upgrade it to Felix 0.4.0") {
 				t.Errorf("got %v, want %v with the remedy", err, tc.want)
 			}
 		})

@@ -268,21 +268,17 @@ func TestScheduleCallsFollowTheLeader(t *testing.T) {
 	})
 }
 
-func TestScheduleRetriesAndOlderServers(t *testing.T) {
+func TestScheduleRetries(t *testing.T) {
 	forbidden := &wire.Error{Code: "forbidden", Retry: "fatal", Message: "forbidden"}
 	for name, test := range map[string]struct {
 		responses []wire.Message // nil closes the connection
 		want      error
 		unknown   bool
-		text      string
 	}{
 		"a lost response":       {responses: []wire.Message{nil, &wire.SchedulePage{Schedules: make([]wire.ScheduleInfo, 1)}}},
 		"a rejection":           {responses: []wire.Message{forbidden}, want: client.ErrForbidden},
 		"a rejected repeat":     {responses: []wire.Message{nil, forbidden}, want: client.ErrForbidden, unknown: true},
 		"an incomplete success": {responses: []wire.Message{&wire.SchedulePage{}}, want: client.ErrProtocol},
-		"an older server": {
-			responses: []wire.Message{&wire.Unsupported{RequestType: "schedule_set"}}, want: client.ErrUnsupported, text: "0.4.0",
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			memnet.Test(t, func(t *testing.T) {
@@ -302,8 +298,7 @@ func TestScheduleRetriesAndOlderServers(t *testing.T) {
 					}
 				})
 				_, err := f.connect().SetSchedule(testContext(t), client.Stream{Name: "s"}, client.Schedule{Name: "n", Cron: yearly})
-				if !errors.Is(err, test.want) || errors.Is(err, client.ErrOutcomeUnknown) != test.unknown ||
-					!strings.Contains(fmt.Sprint(err), test.text) {
+				if !errors.Is(err, test.want) || errors.Is(err, client.ErrOutcomeUnknown) != test.unknown {
 					t.Errorf("got %v", err)
 				}
 			})

@@ -84,12 +84,7 @@ func (q HTTPQueue) Claim(ctx context.Context, count int) ([]HTTPJob, error) {
 func (q HTTPQueue) Finish(ctx context.Context, action string, j HTTPJob) error {
 	body := `{"receipts":["` + j.Receipt + `"]`
 	if action == "nack" {
-		body += `,"delay_ms":1`
-		// A node of 0.3.0 rejects the field, and any other must not forward it to one.
-		_, err := q.Post(ctx, action, body+`,"error":"failed"}`)
-		if err == nil || !strings.Contains(err.Error(), `unknown field`) {
-			return err
-		}
+		body += `,"delay_ms":1,"error":"failed"`
 	}
 	_, err := q.Post(ctx, action, body+"}")
 	return err

@@ -104,7 +104,7 @@ func TestUpgradeFromThePreviousRelease(t *testing.T) {
 	l := r.startLoad()
 	r.upgrade("image=" + target.current.image)
 	r.awaitRollout()
-	r.felixctl("features finalize metadata_v3 --yes")
+	r.felixctl("features finalize metadata_v4 --yes")
 	l.verify()
 }
 

@@ -85,14 +85,14 @@ func TestKeycloakGroupsThroughAnUpgrade(t *testing.T) {
 	deny(298, "payroll")
 	s.loginWithPassword("anna", "anna-old")
 	s.loginWithPassword("bob", "bob-old")
-	const all = "orders payroll invoices"
+	const all, some = "orders payroll invoices", "orders invoices"
 	expect := func(want map[string]string) {
 		t.Helper()
 		for who, topics := range want {
 			s.await(func() error { return s.checkWritableTopics(who, topics) })
 		}
 	}
-	before := map[string]string{"anna-old": "orders invoices", "bob-old": all, "billing": all}
+	before := map[string]string{"anna-old": some, "bob-old": some, "billing": some}
 	expect(before)
 
 	for i := range groupNodes {
@@ -101,17 +101,15 @@ func TestKeycloakGroupsThroughAnUpgrade(t *testing.T) {
 		if i == 0 { // the nodes of the previous release must accept what this one stores and issues
 			s.loginWithPassword("anna", "anna-mixed")
 			s.run("felixctl issuer revoke " + keycloakRealm + " other; felixctl issuer revoke " + keycloakRealm + " other")
-			before["anna-mixed"] = "orders invoices"
+			before["anna-mixed"] = some
 			expect(before)
 		}
 	}
 	expect(before)
-	s.expectFailure(trust+" --groups-optional", "requires metadata version 3")
 
-	s.expectText(s.run("felixctl features finalize metadata_v3 --yes"), keycloakRealm+" in tenant default")
+	s.run("felixctl features finalize metadata_v4 --yes")
 	s.loginWithPassword("anna", "anna")
 	s.expectText(s.loginWithPassword("bob", "bob"), "had no groups claim")
-	const some = "orders invoices"
 	expect(map[string]string{"anna-old": some, "anna": some, "bob-old": some, "bob": some, "billing": some})
 	deny(299, "invoices") // the group's first rule
 	expect(map[string]string{"anna": "orders", "bob": "orders", "billing": "orders"})

@@ -13,7 +13,7 @@ import (
 const (
 	blockOffsets = 64
 	bitmapBytes  = blockOffsets / 8
-	// A block of metadata version 3 has layoutWithNonces after its bitmap, and longer runs.
+	// A block has layoutWithNonces after its bitmap, unless it was stored before metadata version 3 with shorter runs.
 	runBytes, nonceRunBytes = 8, 16
 	layoutWithNonces        = 1
 )
@@ -95,10 +95,7 @@ func (m *machine) split() {
 
 // encode completes a value of bitmapBytes. It returns nil if the block has no jobs.
 func (b block) encode(value []byte) []byte {
-	withNonces := b.g.m.finalized()
-	if withNonces {
-		value = append(value, layoutWithNonces)
-	}
+	value = append(value, layoutWithNonces)
 	var bitmap uint64
 	var run storedJob
 	var runClaimMs uint32
@@ -109,16 +106,11 @@ func (b block) encode(value []byte) []byte {
 			continue
 		}
 		stored, claimMs := j.storedJob, j.claimMs
-		if !withNonces {
-			stored.nonce, claimMs = 0, 0
-		}
 		// The first job always starts a run, even if it equals the zero value of run.
 		if bitmap == 0 || stored != run || claimMs != runClaimMs {
 			run, runClaimMs, runAt = stored, claimMs, len(value)
 			value = stored.encode(append(value, 0))
-			if withNonces {
-				value = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(value, stored.nonce), claimMs)
-			}
+			value = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(value, stored.nonce), claimMs)
 		}
 		value[runAt]++
 		bitmap |= 1 << i

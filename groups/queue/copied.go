@@ -89,7 +89,7 @@ func (h remoteHandler) follow(ctx context.Context, from ids.NodeID, r queueSeek)
 			// Moving or deleting the queue would repeat or skip the jobs of its workers here.
 		case r.To == ids.NoOffset || r.To == RetiredPosition:
 			// A worker that outlives the deletion would repeat the finished jobs here after a promotion.
-			if _, marked := m.deletions[q.name]; r.To == RetiredPosition && !marked && m.finalized() {
+			if _, marked := m.deletions[q.name]; r.To == RetiredPosition && !marked {
 				m.putDeletion(q.name, deletion{unixMs: m.s.nowMs(), hadNoMembers: true})
 			}
 			m.deleteGroup(q.name)

@@ -246,8 +246,7 @@ func (g *group) entryAt(offset ids.Offset) pageEntry {
 	return e
 }
 
-// ReadPage returns an encoded Page from the shard's leader, or nil if the queue does not exist there. It requires
-// metadata version 3.
+// ReadPage returns an encoded Page from the shard's leader, or nil if the queue does not exist there.
 func (l Remote) ReadPage(ctx context.Context, query PageQuery) ([]byte, error) {
 	resp, err := callLeader(ctx, l, readPageMethod, query.Shard, query)
 	return resp.Page, err

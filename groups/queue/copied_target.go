@@ -42,7 +42,7 @@ type PageResult struct {
 }
 
 // ApplyPage applies u on the shard's leader, and waits for the commit. It fails if the shard lacks a record that the
-// page names. It requires metadata version 3.
+// page names.
 func (l Remote) ApplyPage(ctx context.Context, u PageUpdate) (PageResult, error) {
 	return callLeader(ctx, l, applyPageMethod, u.Shard, u)
 }

@@ -39,7 +39,7 @@ type Copy struct {
 func (g *group) target() (metadata.DeadLetterTarget, error) {
 	target, err := g.m.s.opts.DeadLetterTarget(g.m.s.opts.Image(), g.m.topic, g.name)
 	// Anyone who controls a topic can name a queue after another team's Kafka group.
-	if target.OfKafkaGroup && !g.hasKafkaReader && g.m.finalized() {
+	if target.OfKafkaGroup && !g.hasKafkaReader {
 		return metadata.DeadLetterTarget{}, errNoKafkaReader
 	}
 	return target, err
@@ -50,7 +50,7 @@ var errNoKafkaReader = errcode.New(errcode.UnauthorizedGroup, "that of the Kafka
 
 // noteKafkaReader stores that g belongs to the Kafka group of its name, if q's caller may read that group.
 func (q Queue) noteKafkaReader(g *group) {
-	if q.ReadsKafkaGroup && !g.hasKafkaReader && g.m.finalized() {
+	if q.ReadsKafkaGroup && !g.hasKafkaReader {
 		g.hasKafkaReader = true
 		g.put(kafkaReaderRecord, 0, []byte{1})
 		g.scheduleCopy()

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -490,18 +489,6 @@ func TestKafkaGroupsDeadLetterTopicAppliesOnlyAfterAReaderOfThatGroup(t *testing
 			})
 		})
 	}
-}
-
-func TestKafkaGroupsDeadLetterTopicAppliesToEveryQueueBeforeMetadataVersion3(t *testing.T) {
-	runCopying(t, Options{}, 1, func(_ context.Context, h *harness, topic *deadLetterTopic) {
-		topic.change(func(t *metadata.DeadLetterTarget) { t.OfKafkaGroup = true })
-		h.setMetadataVersion(metadata.MetadataV2)
-		h.ReadsKafkaGroup = true
-		defer h.startService()()
-		h.rejectNext(1)
-		runMaintenance()
-		h.equal(results(h.info().Uncopied, slices.Contains(h.liveRecordTypes(), kafkaReaderRecord)), "[0 false]")
-	})
 }
 
 func TestEveryDeadLetterCountsAsUncopiedWhileItsTopicIsMissing(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/metadata"
 )
 
 // A poll creates a missing group at the oldest record, so a worker that outlives a deletion would run every finished
@@ -44,13 +43,9 @@ func (q Queue) Delete(ctx context.Context) (existed bool, err error) {
 }
 
 // Retire is like Delete, but polls then fail with ErrDeleted for seven days, even if the shard did not have the group.
-// It requires metadata version 3.
 func (q Queue) Retire(ctx context.Context) (existed bool, err error) { return q.retire(ctx, false) }
 
 func (q Queue) retire(ctx context.Context, hadNoMembers bool) (existed bool, err error) {
-	if err := q.s.opts.Image().MetadataVersion().Require(metadata.MetadataV3, "keeping a queue deleted"); err != nil {
-		return false, errcode.New(errcode.UnsupportedVersion, err.Error())
-	}
 	err = q.commit(ctx, func(m *machine) error {
 		d := deletion{unixMs: m.s.nowMs(), pausedUntilMs: m.deletions[q.name].pausedUntilMs, hadNoMembers: hadNoMembers}
 		if g := m.groups[q.name]; g != nil {

@@ -5,9 +5,6 @@ import (
 	"fmt"
 	"testing"
 	"time"
-
-	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/metadata"
 )
 
 func (h *harness) wantRetired(rule string) {
@@ -92,14 +89,5 @@ func TestNewMarkerReplacesTheOldestAtTheLimit(t *testing.T) {
 				results(maxDeletionsPerShard, nil, ErrDeleted))
 			return nil
 		}))
-	})
-}
-
-func TestRetiringNeedsMetadataVersion3(t *testing.T) {
-	run(t, Options{}, 1, func(ctx context.Context, h *harness) {
-		h.setMetadataVersion(metadata.MetadataV2)
-		h.moveCursor(1)
-		_, err := h.Retire(ctx)
-		h.equal(results(errcode.Of(err), h.info().Position), results(errcode.UnsupportedVersion, 1))
 	})
 }

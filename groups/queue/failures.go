@@ -84,7 +84,7 @@ func (g *group) noteFailure(a jobAck, attempt uint32, worker string) {
 		f.Worker = cutText(worker, maxWorkerBytes)
 	}
 	old, _ := g.failures.Get(a.offset)
-	if !g.m.finalized() || !g.admitFailure(f.memory()-old.memory()) {
+	if !g.admitFailure(f.memory() - old.memory()) {
 		g.m.s.metrics.textsDropped.Inc()
 		return
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
-	"github.com/felixlog/felix/metadata"
 )
 
 // report ends an attempt with an error text. A release delays the job for an hour.
@@ -168,15 +167,6 @@ func TestErrorIsDroppedWhileTheAccountIsFull(t *testing.T) {
 		defer memory.Release(memory.Limit())
 		h.ok(h.report(AckRelease, 0, 1, "x"))
 		h.equal(results(h.info().Waiting, h.failedOffsets()), "[1 []]")
-	})
-}
-
-func TestErrorIsDroppedBeforeMetadataVersion3(t *testing.T) {
-	run(t, Options{}, 1, func(_ context.Context, h *harness) {
-		h.setMetadataVersion(metadata.MetadataV2)
-		h.wantPoll(upTo(1), "0/1")
-		h.ok(h.report(AckReject, 0, 1, "0.3.0 could not load this"))
-		h.equal(results(h.job(0).State, h.failedOffsets()), "[dead []]")
 	})
 }
 

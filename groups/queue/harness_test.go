@@ -180,12 +180,6 @@ func (h *harness) Ack(ctx context.Context, offsets ...ids.Offset) error {
 	return h.Queue.Ack(ctx, deliveries...)
 }
 
-func (h *harness) setMetadataVersion(v metadata.MetadataVersion) {
-	b := metadata.NewBuilder(h.image)
-	b.SetMetadataVersion(v)
-	h.image = b.Build(h.image.Version() + 1)
-}
-
 // startService starts the background work of the current Service.
 func (h *harness) startService() (stop func()) {
 	ctx, cancel := context.WithCancel(h.t.Context())

@@ -38,7 +38,6 @@ type machine struct {
 	schedules *schedule.Table // nil except on partition 0
 
 	deletions   map[string]deletion // by the name of the group
-	adopted     bool                // see adoptVersion3
 	lastWriteMs int64               // the latest timestamp in the replay
 
 	storingUntil time.Time // zero unless claims are being stored; see storeClaims
@@ -151,7 +150,7 @@ func (m *machine) removeGroup(g *group) {
 // Start discards any state about records that the stream has lost. It continues the claims that can outlast
 // their leader, and makes the remaining jobs ready.
 func (m *machine) Start(tx *projection.Tx) error {
-	m.tx, m.adopted = tx, m.finalized()
+	m.tx = tx
 	restored := m.justRestored()
 	m.expireDeletions()
 	for _, g := range m.groups {

@@ -38,7 +38,7 @@ func newMetrics(s *Service) *metrics {
 		removed: counter("felix_group_jobs_removed_total", "Unfinished jobs that retention, compaction or a trim deleted. "+
 			"Jobs that compaction deleted before a poll reached them are not counted."),
 		textsDropped: counter("felix_group_error_texts_dropped_total", "Error texts of jobs that were not stored, because "+
-			"metadata version 3 is not final or texts fill a quarter of the account. Discard dead letters to make room."),
+			"texts fill a quarter of the account. Discard dead letters to make room."),
 		cancelled: counter("felix_group_jobs_cancelled_total", "Jobs that were cancelled."),
 		copied:    counter("felix_group_dead_letters_copied_total", "Dead letters written to a dead-letter topic."),
 		skipped:   counter("felix_group_skipped_total", "Offsets that a queue group skipped because they had no record."),

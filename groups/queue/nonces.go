@@ -10,7 +10,7 @@ import (
 )
 
 // An attempt number does not identify a delivery, because a seek, a redrive, a restore and a refund all repeat it. Each
-// poll of a client that can return one therefore draws a random nonce, which its jobs store from metadata version 3 on.
+// poll of a client that can return one therefore draws a random nonce, which its jobs store.
 // Such a client can also finish a job on another leader, so its claims outlast a crash; see job.resume.
 //
 // A nonce is odd. The deliveries to other clients have 0.
@@ -38,12 +38,7 @@ func (g *group) repeatsEnd(a *jobAck) bool {
 	if a.ackType != AckAccept && a.ackType != AckReject {
 		return false
 	}
-	if g.m.finalized() {
-		return g.m.s.ended.has(a.offset, a.nonce, a.ackType)
-	}
-	// The log has no nonces yet, so nothing is known about the requests to an earlier leader.
-	_, dead := g.dead.Get(a.offset)
-	return dead == (a.ackType == AckReject)
+	return g.m.s.ended.has(a.offset, a.nonce, a.ackType)
 }
 
 // noteReplayedEnd records how a job has ended that the replay is about to remove. A response is most often lost with
@@ -65,7 +60,7 @@ func (j *job) noteReplayedEnd() {
 // drop finishes j for any other reason than its own delivery's request. It first stores j without its nonce, so that a
 // replay does not take this for an ack.
 func (g *group) drop(j *job) {
-	if j.hasNonce() && g.m.finalized() {
+	if j.hasNonce() {
 		j.nonce = 0
 		g.saveJob(j.offset)
 		g.m.flush()

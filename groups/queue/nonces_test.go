@@ -200,19 +200,11 @@ func TestRefundedDeliveryCostsNoAttempt(t *testing.T) {
 	})
 }
 
-func TestNonceIsCheckedInMemoryBeforeMetadataVersion3(t *testing.T) {
-	run(t, Options{}, 2, func(_ context.Context, h *harness) {
-		h.setMetadataVersion(metadata.MetadataV2)
-		old := h.deliver(0)
-		h.moveCursor(0)
-		current, acked := h.deliver(time.Hour), h.deliver(0)
-		h.wantStale("the leader knows the nonce", old)
-		h.ok(h.respond(acked, AckAccept))
-		h.handOver()
-		h.expect("the next leader cannot tell a repeated ack", h.respond(acked, AckAccept), nil)
-		h.expect("no rejection has finished the job", h.respond(acked, AckReject), ErrClaimLost)
-		h.setMetadataVersion(metadata.MetadataV3)
-		h.handOver()
+func TestOnlyTheAttemptIdentifiesADeliveryFromBeforeMetadataVersion3(t *testing.T) {
+	run(t, Options{}, 1, func(_ context.Context, h *harness) {
+		current := h.deliver(time.Hour)
+		h.restartOnVersion2State()
+		current.Nonce += 2
 		h.expect("only the attempt of an old layout is known", h.respond(current, AckRenew), nil)
 		current.Attempt++
 		h.expect("that must match", h.respond(current, AckRenew), ErrClaimLost)

@@ -24,7 +24,7 @@ const (
 	orderOn
 )
 
-// orderStatus is stored from metadata version 3 on.
+// orderStatus is stored in an orderRecord, unless it is zero.
 type orderStatus struct {
 	phase orderPhase
 	// pausedUntilMs is a Unix time by the cluster's clock. An unordered queue has it too, because its order may be turned
@@ -37,17 +37,11 @@ func (g *group) setOrder(o orderStatus) {
 		return
 	}
 	g.order = o
-	g.putOrder()
-}
-
-func (g *group) putOrder() {
-	switch o := g.order; {
-	case !g.m.finalized():
-	case o == orderStatus{}:
+	if o == (orderStatus{}) {
 		g.put(orderRecord, 0, nil)
-	default:
-		g.put(orderRecord, 0, append(appendInt64(g.m.value[:0], o.pausedUntilMs), byte(o.phase)))
+		return
 	}
+	g.put(orderRecord, 0, append(appendInt64(g.m.value[:0], o.pausedUntilMs), byte(o.phase)))
 }
 
 func (g *group) applyOrder(v []byte) error {
@@ -58,12 +52,37 @@ func (g *group) applyOrder(v []byte) error {
 	return nil
 }
 
-// loadOrder completes g.order after the replay.
+// loadOrder gives a queue from before metadata version 3 the order record that it lacks. Without it, an ordered queue
+// would look as if its order had just been turned on. It would pause, and restart the attempts and the delays of the
+// jobs that have a null key. That matters only if a job has been delivered.
 func (g *group) loadOrder() {
-	// Without the record, every load would look like a change of the order.
-	if !g.m.finalized() && g.ordered() {
-		g.order.phase = orderOn
+	if g.order != (orderStatus{}) || !g.hasOnlyOldDeliveries() {
+		return
 	}
+	// A pause that has long ended makes an unordered queue store the record too. Otherwise a later load would miss
+	// that its order has been turned on since.
+	o := orderStatus{phase: orderOff, pausedUntilMs: 1}
+	if g.ordered() {
+		o.phase = orderOn
+	}
+	g.setOrder(o)
+}
+
+// hasOnlyOldDeliveries reports whether g has delivered unfinished jobs, and all of them before nonces were stored.
+func (g *group) hasOnlyOldDeliveries() (found bool) {
+	for _, j := range g.jobs {
+		if j.attempts > 0 && j.nonce != unknownNonce {
+			return false
+		}
+		found = found || j.attempts > 0
+	}
+	for _, w := range g.waiting.from(0) {
+		if w.attempts > 0 && w.nonce != unknownNonce {
+			return false
+		}
+		found = found || w.attempts > 0
+	}
+	return found
 }
 
 // endOfPause returns the time until which g must be paused if its claims are dropped now.

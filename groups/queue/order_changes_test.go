@@ -2,6 +2,7 @@ package queue
 
 import (
 	"context"
+	"maps"
 	"strings"
 	"testing"
 	"time"
@@ -101,26 +102,61 @@ func TestRetriesFromBeforeTheOrderHoldTheirKeys(t *testing.T) {
 }
 
 func TestLoadOfAnOrderedQueueIsNotAChangeOfItsOrder(t *testing.T) {
-	for _, version := range []metadata.MetadataVersion{metadata.MetadataV2, metadata.MetadataV3} {
-		runOrdered(t, Options{}, "- a", func(_ context.Context, h *harness) {
-			h.setMetadataVersion(version)
-			h.wantPoll(upTo(1), "0/1")
-			h.handOver()
-			h.wantPoll(upTo(9), "1/1")
-		})
-	}
+	runOrdered(t, Options{}, "- a", func(_ context.Context, h *harness) {
+		h.wantPoll(upTo(1), "0/1")
+		h.handOver()
+		h.wantPoll(upTo(9), "1/1")
+	})
 }
 
-func TestOrderAndClaimsFromBeforeFinalizingSurviveACrashAfterIt(t *testing.T) {
+// restartOnVersion2State hands the queue over with its state as metadata version 2 stored it: without nonces, and
+// without an order record.
+func (h *harness) restartOnVersion2State() {
+	h.ok(h.commit(h.t.Context(), func(m *machine) error {
+		g := m.groups[h.name]
+		g.setOrder(orderStatus{})
+		for _, j := range g.jobs {
+			j.nonce, j.claimMs = unknownNonce, 0
+			g.saveJob(j.offset)
+		}
+		for offset, w := range maps.Collect(g.waiting.from(0)) {
+			w.nonce = unknownNonce
+			g.addWaiting(offset, *w)
+		}
+		return nil
+	}))
+	h.handOver()
+}
+
+func TestOrderedQueueFromBeforeMetadataVersion3DoesNotPause(t *testing.T) {
 	runOrdered(t, Options{}, "- a", func(_ context.Context, h *harness) {
-		h.setMetadataVersion(metadata.MetadataV2)
-		d := h.deliver(time.Hour)
-		h.setMetadataVersion(metadata.MetadataV3)
-		h.maintain()
-		h.restart()
+		h.wantPoll(upTo(1), "0/1")
+		h.restartOnVersion2State()
 		h.wantPoll(upTo(9), "1/1")
-		h.ok(h.Ack(h.t.Context(), 1))
-		time.Sleep(time.Minute)
-		h.ok(h.respond(d, AckRenew))
 	})
+}
+
+func TestOrderedQueueFromBeforeMetadataVersion3KeepsItsRetries(t *testing.T) {
+	runOrdered(t, Options{}, "-", func(ctx context.Context, h *harness) {
+		h.ok(h.Respond(ctx, h.deliver(0), AckRelease, time.Minute))
+		h.restartOnVersion2State()
+		h.wantPoll(upTo(9), "")
+		time.Sleep(time.Minute)
+		h.wantPoll(upTo(9), "0/2")
+	})
+}
+
+func TestOrderThatIsTurnedOnBeforeALoadWaitsForTheClaims(t *testing.T) {
+	for _, isOld := range []bool{false, true} {
+		run(t, Options{}, 0, func(_ context.Context, h *harness) {
+			h.publishKeys("a a")
+			h.wantPoll(upTo(1), "0/1")
+			if isOld {
+				h.restartOnVersion2State()
+			}
+			h.configure(metadata.QueueOrder, metadata.OrderKey)
+			h.handOver()
+			h.wantPoll(upTo(9), "")
+		})
+	}
 }

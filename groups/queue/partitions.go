@@ -204,9 +204,6 @@ func (l Remote) Origin(ctx context.Context, t *metadata.Topic, group string) Ori
 func (l Remote) StartEverywhere(
 	ctx context.Context, o Origin, t *metadata.Topic, group, user string, to ids.Offset, joinedMs int64,
 ) {
-	if !o.retired {
-		joinedMs = 0 // only metadata version 3 has markers, and a node of 0.3.0 would reject the field
-	}
 	ctx, cancel := context.WithTimeout(ctx, originTimeout)
 	defer cancel()
 	var calls errgroup.Group
@@ -253,11 +250,11 @@ var (
 )
 
 // CreateIfEmpty creates a group on the partitions of t that lack it, if t has no records. Every start is then the same,
-// and a share consumer cannot skip the jobs that are written before it arrives. It does nothing before metadata version
-// 3, or if it finds a record. It fails if a partition stays unavailable.
+// and a share consumer cannot skip the jobs that are written before it arrives. It does nothing if it finds a record.
+// It fails if a partition stays unavailable.
 func (l Remote) CreateIfEmpty(ctx context.Context, t *metadata.Topic, group, user string) error {
 	// A mirror creates the queues of its topics, at their positions on the source.
-	if l.Image().MetadataVersion() < metadata.MetadataV3 || t.ReadOnly() {
+	if t.ReadOnly() {
 		return nil
 	}
 	o := l.Origin(ctx, t, group)

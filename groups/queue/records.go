@@ -6,7 +6,6 @@ import (
 
 	"github.com/felixlog/felix/groups/schedule"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica/projection"
 )
 
@@ -27,7 +26,6 @@ const (
 	keyHashesRecord
 	localRecord
 	cancellationRecord
-	// The following need metadata version 3.
 	deletionRecord
 	kafkaReaderRecord
 	orderRecord
@@ -43,32 +41,8 @@ var valueBytes = map[recordType]int{
 	kafkaReaderRecord: 1, orderRecord: 9,
 }
 
-// nonceWaitingBytes is the size of a waitingRecord of metadata version 3.
+// nonceWaitingBytes is the size of a waitingRecord, unless it was stored before metadata version 3.
 const nonceWaitingBytes = 23
-
-// finalized reports whether the cluster may store the records and layouts of metadata version 3.
-func (m *machine) finalized() bool { return m.s.opts.Image().MetadataVersion() >= metadata.MetadataV3 }
-
-// adoptVersion3 stores what a machine that was loaded before the cluster was finalized has kept only in memory.
-func (m *machine) adoptVersion3() {
-	if m.adopted || !m.finalized() {
-		return
-	}
-	m.adopted = true
-	for _, g := range m.groups {
-		if g.order != (orderStatus{}) {
-			g.putOrder()
-		}
-		blocks := map[ids.Offset]bool{}
-		for _, j := range g.jobs {
-			blocks[blockBase(j.offset)] = true
-		}
-		for base := range blocks {
-			g.saveJob(base)
-			m.split()
-		}
-	}
-}
 
 // put writes a record for a change that the caller makes in memory.
 func (g *group) put(t recordType, offset ids.Offset, value []byte) {
@@ -109,9 +83,7 @@ func (g *group) putWaiting(offset ids.Offset, w *waitingJob) {
 	var value []byte
 	if w != nil {
 		value = w.encode(binary.BigEndian.AppendUint32(appendInt64(g.m.value[:0], w.dueMs), 0))
-		if g.m.finalized() {
-			value = binary.BigEndian.AppendUint32(value, w.nonce)
-		}
+		value = binary.BigEndian.AppendUint32(value, w.nonce)
 	}
 	g.put(waitingRecord, offset, value)
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -58,16 +59,13 @@ func writeEveryRecord(h *harness, m *machine) *group {
 	g.dead.target = encodeTarget(metadata.DeadLetterTarget{Topic: target, CopyRecord: true})
 	g.put(copyTargetRecord, 0, []byte(g.dead.target))
 
-	stored := storedJob{attempts: 21, maxAttempts: 22, redriven: true, refunds: 19, nonce: unknownNonce}
-	if m.finalized() {
-		stored.nonce = 31
-		m.putDeletion("deleted", deletion{unixMs: 32, pausedUntilMs: 33, hadNoMembers: true})
-		Queue{ReadsKafkaGroup: true}.noteKafkaReader(g)
-		g.setOrder(orderStatus{orderStarting, 34})
-		failure := Failure{Text: "text", Worker: "worker", Attempt: 36, UnixMs: 37}
-		g.setFailure(40, failure)
-		m.put(g.name, failureRecord, 40, failure.encode(nil))
-	}
+	stored := storedJob{attempts: 21, maxAttempts: 22, redriven: true, refunds: 19, nonce: 31}
+	m.putDeletion("deleted", deletion{unixMs: 32, pausedUntilMs: 33, hadNoMembers: true})
+	Queue{ReadsKafkaGroup: true}.noteKafkaReader(g)
+	g.setOrder(orderStatus{orderStarting, 34})
+	failure := Failure{Text: "text", Worker: "worker", Attempt: 36, UnixMs: 37}
+	g.setFailure(40, failure)
+	m.put(g.name, failureRecord, 40, failure.encode(nil))
 	w := waitingJob{dueMs: 23, storedJob: stored}
 	g.waiting.set(25, w)
 	g.putWaiting(25, &w)
@@ -103,16 +101,7 @@ func storedState(g *group) []any {
 }
 
 func TestRecordFormats(t *testing.T) {
-	testRecordFormats(t, metadata.MetadataV2, "")
-	testRecordFormats(t, metadata.MetadataV3, "v3-")
-}
-
-// testRecordFormats compares the records of a metadata version with fixtures. Those that it has added or changed have
-// the given prefix.
-func testRecordFormats(t *testing.T, version metadata.MetadataVersion, prefix string) {
-	t.Helper()
 	run(t, Options{}, 0, func(ctx context.Context, h *harness) {
-		h.setMetadataVersion(version)
 		h.epochEnds = map[ids.LeaderEpoch]ids.Offset{0: 1, 1: 2, 2: 3}
 		for range 5 {
 			h.stream.Lead() // for the epoch of the cursor
@@ -137,7 +126,7 @@ func testRecordFormats(t *testing.T, version metadata.MetadataVersion, prefix st
 			var r projection.Record
 			name := fmt.Sprintf("type-%02d-offset-%d", key[0], decodeInt64([]byte(key[1:])))
 			if kind := recordType(key[0]); kind == jobRecord || kind == waitingRecord || kind >= deletionRecord {
-				name = prefix + name
+				name = "v3-" + name // metadata version 3 added or changed these
 			}
 			if recordType(key[0]) == waitingRecord {
 				value[11] = 24 // stored records can have any value in the ignored bytes
@@ -150,13 +139,27 @@ func testRecordFormats(t *testing.T, version metadata.MetadataVersion, prefix st
 		testutil.ExpectDecoded(h.t, want, storedState(g), nil)
 		h.equal(g.claims.timesLeft(), "map[70:27s]")
 		for kind := range byte(255) {
-			if version < metadata.MetadataV3 && recordType(kind) >= deletionRecord {
-				h.expect("0.3.0 must be able to read every record", pinned[kind], false)
-			} else if m.Apply(nil, &projection.Record{Key: []byte{kind, keyPrefixBytes: 'g'}}) == nil && !pinned[kind] {
+			if m.Apply(nil, &projection.Record{Key: []byte{kind, keyPrefixBytes: 'g'}}) == nil && !pinned[kind] {
 				h.t.Errorf("type %d has no fixture", kind)
 			}
 		}
 	})
+}
+
+func TestJobsFromBeforeMetadataVersion3AreRead(t *testing.T) {
+	m := newReplayMachine()
+	for _, name := range []string{"type-02-offset-64.txt", "type-05-offset-25.txt"} {
+		var r projection.Record
+		_, err := fmt.Sscanf(testutil.ReadFile(t, filepath.Join(testutil.FixtureDir, name)), "%q\n%q\n", &r.Key, &r.Value)
+		testutil.Must(t, err)
+		testutil.Must(t, m.Apply(nil, &r))
+	}
+	g := m.groups["group"]
+	waiting, _ := g.waiting.get(25)
+	stored := storedJob{attempts: 21, maxAttempts: 22, redriven: true, refunds: 19, nonce: unknownNonce}
+	testutil.ExpectDecoded(t,
+		[]any{3, stored, stored, storedJob{attempts: 26, nonce: unknownNonce}, stored, int64(23)},
+		[]any{len(g.jobs), g.jobs[65].storedJob, g.jobs[66].storedJob, g.jobs[70].storedJob, waiting.storedJob, waiting.dueMs}, nil)
 }
 
 func TestLaterFormatIsNotDamage(t *testing.T) {

@@ -174,17 +174,9 @@ func (h remoteHandler) delete(ctx context.Context, from ids.NodeID, r queueRef) 
 		return none, errNotCoordinator
 	}
 	// A shard without queues needs the marker too, because a worker's poll would create the group there.
-	retires := h.remote.Image().MetadataVersion() >= metadata.MetadataV3
-	if ok, err := h.hasState(r.Shard); err != nil || !ok && !retires {
-		return none, err
-	}
 	q, err := h.queue(r.Shard, r.Group)
-	switch {
-	case err != nil:
-	case retires:
+	if err == nil {
 		_, err = q.retire(ctx, true)
-	default:
-		_, err = q.Delete(ctx)
 	}
 	return none, err
 }
@@ -200,8 +192,7 @@ func (l Remote) Seek(ctx context.Context, shard ids.ShardID, group, user string,
 	return callLeader(ctx, l, seekMethod, shard, queueSeek{Shard: shard, Group: group, User: user, To: to})
 }
 
-// Delete is Queue.Retire on the shard's leader, or Queue.Delete before metadata version 3. The share group of that name
-// must be empty.
+// Delete is Queue.Retire on the shard's leader. The share group of that name must be empty.
 func (l Remote) Delete(ctx context.Context, shard ids.ShardID, group string) error {
 	_, err := callLeader(ctx, l, deleteMethod, shard, queueRef{shard, group})
 	return err

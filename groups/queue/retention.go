@@ -72,7 +72,6 @@ func (m *machine) trimJobs() {
 // maintain is the periodic check of a shard.
 func (m *machine) maintain(*projection.Tx) {
 	defer m.flush()
-	m.adoptVersion3()
 	m.trimJobs()
 	m.expireDeletions()
 	if m.schedules != nil {

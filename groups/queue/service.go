@@ -299,7 +299,6 @@ func (q Queue) do(ctx context.Context, request func(*machine) error) error {
 			return err
 		}
 		defer m.flush()
-		m.adoptVersion3()
 		m.Tick(tx) // the timer may be late
 		m.trimJobs()
 		return request(m)

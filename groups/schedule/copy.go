@@ -37,7 +37,7 @@ func (s *Service) topicByID(id ids.TopicID) (*metadata.Topic, error) {
 	if t == nil {
 		return nil, errUnknownTopic
 	}
-	return t, CheckAvailable(image, t)
+	return t, CheckAvailable(t)
 }
 
 // ApplyPage applies u to a topic that a mirror is copying, and waits for the commit. This node must lead its partition

@@ -27,7 +27,7 @@ func (s *Service) Serve(e *rpc.Endpoint) (stop func()) {
 // Remote reaches a topic's schedules on the leader of its partition 0, which may be this node.
 type Remote struct{ leader.Client }
 
-// ApplyPage is Service.ApplyPage on the leader. It requires metadata version 3.
+// ApplyPage is Service.ApplyPage on the leader.
 func (r Remote) ApplyPage(ctx context.Context, u PageUpdate) (Checkpoint, error) {
 	ctx, cancel := context.WithTimeout(ctx, remoteTimeout)
 	defer cancel()

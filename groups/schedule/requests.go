@@ -44,10 +44,7 @@ func (i *Info) Bytes() int {
 }
 
 // CheckAvailable fails unless the topic can have schedules.
-func CheckAvailable(m *metadata.Image, t *metadata.Topic) error {
-	if err := m.MetadataVersion().Require(metadata.MetadataV3, "a schedule"); err != nil {
-		return invalidf("%w", err)
-	}
+func CheckAvailable(t *metadata.Topic) error {
 	if !t.Durable || t.Internal {
 		return invalidf("the topic is only in memory, so it cannot have schedules")
 	}
@@ -82,7 +79,7 @@ func (d *Definition) firstTick(nowMs int64) (int64, error) {
 func (s *Service) Put(ctx context.Context, t *metadata.Topic, def *Definition, by Author) (Info, error) {
 	// Only a new timing must have a tick to come. A single tick that is long overdue can still be repaired or taken over.
 	_, timingErr := def.Timing.normalized().compile()
-	if err := cmp.Or(CheckAvailable(s.opts.Image(), t), t.CheckWritable(), def.checkRecord(), timingErr); err != nil {
+	if err := cmp.Or(CheckAvailable(t), t.CheckWritable(), def.checkRecord(), timingErr); err != nil {
 		return Info{}, err
 	}
 	d := &stored{Definition: def.owned(), author: by}
@@ -157,7 +154,7 @@ func (t *Table) set(old *schedule, d *stored) (*schedule, error) {
 // Delete removes a schedule, and returns after the commit. No tick of it is written after that. It does not delete the
 // ticks. The caller must authorize the request.
 func (s *Service) Delete(ctx context.Context, t *metadata.Topic, name string) (existed bool, _ error) {
-	if err := cmp.Or(CheckAvailable(s.opts.Image(), t), t.CheckWritable(), CheckName(name)); err != nil {
+	if err := cmp.Or(CheckAvailable(t), t.CheckWritable(), CheckName(name)); err != nil {
 		return false, err
 	}
 	if ok, err := s.hasTable(ctx, t); !ok {
@@ -268,7 +265,7 @@ func (s *Service) Get(ctx context.Context, t *metadata.Topic, name string) (Info
 func (s *Service) List(
 	ctx context.Context, t *metadata.Topic, from string, limit int,
 ) (_ []Info, next string, _ error) {
-	if err := CheckAvailable(s.opts.Image(), t); err != nil {
+	if err := CheckAvailable(t); err != nil {
 		return nil, "", err
 	}
 	if ok, err := s.hasTable(ctx, t); !ok {

@@ -25,8 +25,6 @@ type Heartbeat struct {
 	Profile
 	// MayRead reports whether the sender may read a topic. It is called under a lock.
 	MayRead func(ids.TopicID) bool
-	// StoresCounts means that the cluster can store Header.Counts.
-	StoresCounts bool
 }
 
 // Validate checks the parts of r that do not depend on the group.
@@ -98,7 +96,7 @@ func (g *Group) update(env *consumer.Env, m *member, r *Heartbeat) (*member, err
 	if more += p.cost() + topicCost*len(added); more > 0 && !env.Fits(g.Bytes(), more) {
 		return nil, errFull
 	}
-	if r.StoresCounts && len(added) > 0 {
+	if len(added) > 0 {
 		g.Counts = maps.Collect(maps.All(g.Counts))
 		for i, id := range added {
 			g.Counts[id] = counts[i]

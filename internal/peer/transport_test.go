@@ -84,14 +84,20 @@ func TestHandshakeChecksBothEnds(t *testing.T) {
 }
 
 // The other node is a bare socket, because a Transport always lists features.
-func TestPeerWithoutFeaturesIsRejectedInBothDirections(t *testing.T) {
-	const remedy = "node other runs a release before 0.3.0, which cannot be in a cluster with node a: " +
-		"stop all nodes and upgrade them together"
+func TestPeerBeforeThePreviousReleaseIsRejectedInBothDirections(t *testing.T) {
+	const remedy = "node other runs a release before 0.4.0, which cannot be in a cluster with node a: " +
+		"upgrade every node to 0.4.0 and finalize metadata_v3 first, or stop all nodes and upgrade them together"
 	for _, tc := range []struct {
 		secure   bool
 		features string
 		rejected int
-	}{{false, `null`, 1}, {true, `null`, 1}, {false, `["any"]`, 0}, {true, `["any"]`, 0}} {
+	}{
+		{false, `null`, 1},
+		{true, `null`, 1},
+		{false, `["parallel-replication","http-dead-letters"]`, 1},
+		{false, `["release-0.4"]`, 0},
+		{true, `["release-0.4"]`, 0},
+	} {
 		t.Run(fmt.Sprint(tc), func(t *testing.T) {
 			core, logs := observer.New(zap.WarnLevel)
 			registry := prometheus.NewRegistry()
@@ -121,7 +127,7 @@ func TestPeerWithoutFeaturesIsRejectedInBothDirections(t *testing.T) {
 			_, _ = io.WriteString(c, hello)
 			response, err := peer.ReadFrame(c, nil, 1<<10)
 			testutil.Must(t, err)
-			want := []string{`"release-0.4"`, `"parallel-replication"`, `"http-dead-letters"`}
+			want := []string{`"release-0.4"`, `"release-0.5"`}
 			if tc.rejected > 0 {
 				want = []string{`"reason":"malformed"`, remedy} // every release logs the text of this reason
 			}

@@ -51,9 +51,10 @@ type ConfigDef struct {
 // Value returns this config's value in c as canonical text.
 func (d *ConfigDef) Value(c *TopicConfig) string { return d.get(c) }
 
-// sinceVersion returns d with its metadata version.
+// sinceVersion returns d with its metadata version. Only a config above the oldest version at which a node serves
+// needs it.
 //
-//nolint:unparam // each release has its own version
+//nolint:unused // not every release adds a config
 func sinceVersion(version uint32, d ConfigDef) ConfigDef {
 	d.Since = version
 	return d

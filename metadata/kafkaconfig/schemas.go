@@ -49,12 +49,12 @@ func EnabledSchemaValidation(configs map[string]string) string {
 }
 
 func schemaValidationDef(name string, part schemaid.Part) ConfigDef {
-	return sinceVersion(3, boolDef(name, func(c *TopicConfig) *bool { return &c.Schemas[part].Enabled },
-		"Whether each new record's "+part.String()+" must be null or have the ID of a schema in the topic's subject."))
+	return boolDef(name, func(c *TopicConfig) *bool { return &c.Schemas[part].Enabled },
+		"Whether each new record's "+part.String()+" must be null or have the ID of a schema in the topic's subject.")
 }
 
 func subjectStrategyDef(name string, part schemaid.Part) ConfigDef {
-	return sinceVersion(3, ConfigDef{
+	return ConfigDef{
 		Name: name, Type: TypeString, Default: schemaid.StrategyPackage + "TopicNameStrategy",
 		Doc: "Which subjects validation accepts for the " + part.String() + ": TopicNameStrategy (TOPIC-" + part.String() +
 			"), TopicRecordNameStrategy (any that starts with TOPIC-) or RecordNameStrategy (any).",
@@ -68,5 +68,5 @@ func subjectStrategyDef(name string, part schemaid.Part) ConfigDef {
 			return value, nil
 		},
 		get: func(c *TopicConfig) string { return c.Schemas[part].strategyText },
-	})
+	}
 }

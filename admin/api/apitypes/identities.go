@@ -53,7 +53,7 @@ type ClaimMappings struct {
 	KafkaUser string `json:"kafka_user_claim,omitempty" jsonschema_description:"If set, a token authenticates on Kafka listeners as the user that this claim names, unless that user has a secret."`
 	Audience  string `json:"audience_claim,omitempty" jsonschema_description:"The claim that must have one of the audiences. Defaults to aud."`
 
-	GroupsOptional bool `json:"groups_optional,omitempty" jsonschema_description:"A token without the groups claim has no groups. By default, the denials of all groups apply to it. Requires metadata version 3."`
+	GroupsOptional bool `json:"groups_optional,omitempty" jsonschema_description:"A token without the groups claim has no groups. By default, the denials of all groups apply to it."`
 }
 
 // RefreshRequest is a request to spend a refresh token.

@@ -73,8 +73,10 @@ type Delta struct {
 	Mirrors             []*Mirror          `protobuf:"bytes,200,rep,name=mirrors" json:"mirrors,omitempty"`
 	RemovedMirrors      []string           `protobuf:"bytes,201,rep,name=removed_mirrors,json=removedMirrors" json:"removed_mirrors,omitempty"`
 	Tiering             *Tiering           `protobuf:"bytes,202,opt,name=tiering" json:"tiering,omitempty"` // absent if it has not changed
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// All periods, whether or not they changed. Before version 4 they are among the revocations.
+	ShelfPeriods  []*ShelfPeriod `protobuf:"bytes,400,rep,name=shelf_periods,json=shelfPeriods" json:"shelf_periods,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Delta) Reset() {
@@ -401,6 +403,66 @@ func (x *Delta) GetTiering() *Tiering {
 	return nil
 }
 
+func (x *Delta) GetShelfPeriods() []*ShelfPeriod {
+	if x != nil {
+		return x.ShelfPeriods
+	}
+	return nil
+}
+
+// ShelfPeriod is the time from the start of a backup to the end of its restore, in Unix milliseconds.
+type ShelfPeriod struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	FromMs        int64                  `protobuf:"varint,1,opt,name=from_ms,json=fromMs" json:"from_ms,omitempty"`
+	ToMs          int64                  `protobuf:"varint,2,opt,name=to_ms,json=toMs" json:"to_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShelfPeriod) Reset() {
+	*x = ShelfPeriod{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShelfPeriod) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShelfPeriod) ProtoMessage() {}
+
+func (x *ShelfPeriod) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShelfPeriod.ProtoReflect.Descriptor instead.
+func (*ShelfPeriod) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ShelfPeriod) GetFromMs() int64 {
+	if x != nil {
+		return x.FromMs
+	}
+	return 0
+}
+
+func (x *ShelfPeriod) GetToMs() int64 {
+	if x != nil {
+		return x.ToMs
+	}
+	return 0
+}
+
 type Node struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	Id                 string                 `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
@@ -436,7 +498,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[1]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -448,7 +510,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[1]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -461,7 +523,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{1}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Node) GetId() string {
@@ -662,7 +724,7 @@ type Tenant struct {
 
 func (x *Tenant) Reset() {
 	*x = Tenant{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[2]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -674,7 +736,7 @@ func (x *Tenant) String() string {
 func (*Tenant) ProtoMessage() {}
 
 func (x *Tenant) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[2]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -687,7 +749,7 @@ func (x *Tenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tenant.ProtoReflect.Descriptor instead.
 func (*Tenant) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{2}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Tenant) GetName() string {
@@ -758,7 +820,7 @@ type SigningKey struct {
 
 func (x *SigningKey) Reset() {
 	*x = SigningKey{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[3]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -770,7 +832,7 @@ func (x *SigningKey) String() string {
 func (*SigningKey) ProtoMessage() {}
 
 func (x *SigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[3]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -783,7 +845,7 @@ func (x *SigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SigningKey.ProtoReflect.Descriptor instead.
 func (*SigningKey) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{3}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SigningKey) GetId() string {
@@ -828,7 +890,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[4]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -840,7 +902,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[4]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -853,7 +915,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{4}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *User) GetTenant() string {
@@ -913,7 +975,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[5]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -925,7 +987,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[5]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -938,7 +1000,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{5}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Credential) GetId() string {
@@ -1007,7 +1069,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[6]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1019,7 +1081,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[6]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1032,7 +1094,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{6}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Revocation) GetTenant() string {
@@ -1108,7 +1170,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[7]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1120,7 +1182,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[7]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1133,7 +1195,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{7}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Issuer) GetUrl() string {
@@ -1217,7 +1279,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[8]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1229,7 +1291,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[8]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1242,7 +1304,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{8}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Login) GetTenant() string {
@@ -1325,7 +1387,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[9]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1337,7 +1399,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[9]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1350,7 +1412,7 @@ func (x *Receipt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Receipt.ProtoReflect.Descriptor instead.
 func (*Receipt) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{9}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Receipt) GetRequestId() string {
@@ -1380,7 +1442,7 @@ type Namespace struct {
 
 func (x *Namespace) Reset() {
 	*x = Namespace{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[10]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1392,7 +1454,7 @@ func (x *Namespace) String() string {
 func (*Namespace) ProtoMessage() {}
 
 func (x *Namespace) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[10]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1405,7 +1467,7 @@ func (x *Namespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Namespace.ProtoReflect.Descriptor instead.
 func (*Namespace) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{10}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Namespace) GetTenant() string {
@@ -1457,7 +1519,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[11]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1469,7 +1531,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[11]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1482,7 +1544,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{11}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Limits) GetPublishBytes() int64 {
@@ -1550,7 +1612,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[12]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1562,7 +1624,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[12]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1575,7 +1637,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{12}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Topic) GetId() []byte {
@@ -1751,7 +1813,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[13]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1763,7 +1825,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[13]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1776,7 +1838,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{13}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Partition) GetLeader() int32 {
@@ -1916,7 +1978,7 @@ type Replacement struct {
 
 func (x *Replacement) Reset() {
 	*x = Replacement{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[14]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1928,7 +1990,7 @@ func (x *Replacement) String() string {
 func (*Replacement) ProtoMessage() {}
 
 func (x *Replacement) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[14]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1941,7 +2003,7 @@ func (x *Replacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replacement.ProtoReflect.Descriptor instead.
 func (*Replacement) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{14}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Replacement) GetBroker() int32 {
@@ -1976,7 +2038,7 @@ type PartitionUpdate struct {
 
 func (x *PartitionUpdate) Reset() {
 	*x = PartitionUpdate{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[15]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1988,7 +2050,7 @@ func (x *PartitionUpdate) String() string {
 func (*PartitionUpdate) ProtoMessage() {}
 
 func (x *PartitionUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[15]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2001,7 +2063,7 @@ func (x *PartitionUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionUpdate.ProtoReflect.Descriptor instead.
 func (*PartitionUpdate) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{15}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PartitionUpdate) GetTopic() []byte {
@@ -2044,7 +2106,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[16]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2056,7 +2118,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[16]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2069,7 +2131,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{16}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Cache) GetId() []byte {
@@ -2165,7 +2227,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[17]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2177,7 +2239,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[17]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2190,7 +2252,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{17}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Quota) GetTenant() string {
@@ -2262,7 +2324,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[18]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2274,7 +2336,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[18]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2287,7 +2349,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{18}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Policy) GetTenant() string {
@@ -2337,7 +2399,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[19]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2349,7 +2411,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[19]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2362,7 +2424,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{19}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -2407,7 +2469,7 @@ type GroupConfig struct {
 
 func (x *GroupConfig) Reset() {
 	*x = GroupConfig{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[20]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2419,7 +2481,7 @@ func (x *GroupConfig) String() string {
 func (*GroupConfig) ProtoMessage() {}
 
 func (x *GroupConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[20]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2432,7 +2494,7 @@ func (x *GroupConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupConfig.ProtoReflect.Descriptor instead.
 func (*GroupConfig) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{20}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *GroupConfig) GetTenant() string {
@@ -2512,7 +2574,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[21]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2524,7 +2586,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[21]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2537,7 +2599,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{21}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Mirror) GetName() string {
@@ -2799,7 +2861,7 @@ type MirroredTopic struct {
 
 func (x *MirroredTopic) Reset() {
 	*x = MirroredTopic{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[22]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2811,7 +2873,7 @@ func (x *MirroredTopic) String() string {
 func (*MirroredTopic) ProtoMessage() {}
 
 func (x *MirroredTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[22]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2824,7 +2886,7 @@ func (x *MirroredTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirroredTopic.ProtoReflect.Descriptor instead.
 func (*MirroredTopic) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{22}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *MirroredTopic) GetName() string {
@@ -2931,7 +2993,7 @@ type MirroredShard struct {
 
 func (x *MirroredShard) Reset() {
 	*x = MirroredShard{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[23]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2943,7 +3005,7 @@ func (x *MirroredShard) String() string {
 func (*MirroredShard) ProtoMessage() {}
 
 func (x *MirroredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[23]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2956,7 +3018,7 @@ func (x *MirroredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirroredShard.ProtoReflect.Descriptor instead.
 func (*MirroredShard) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{23}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *MirroredShard) GetAccounted() int64 {
@@ -3004,7 +3066,7 @@ type AbortedTransaction struct {
 
 func (x *AbortedTransaction) Reset() {
 	*x = AbortedTransaction{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[24]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3016,7 +3078,7 @@ func (x *AbortedTransaction) String() string {
 func (*AbortedTransaction) ProtoMessage() {}
 
 func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[24]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3029,7 +3091,7 @@ func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortedTransaction.ProtoReflect.Descriptor instead.
 func (*AbortedTransaction) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{24}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *AbortedTransaction) GetProducerId() int64 {
@@ -3067,7 +3129,7 @@ type Tier struct {
 
 func (x *Tier) Reset() {
 	*x = Tier{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[25]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3079,7 +3141,7 @@ func (x *Tier) String() string {
 func (*Tier) ProtoMessage() {}
 
 func (x *Tier) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[25]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3092,7 +3154,7 @@ func (x *Tier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tier.ProtoReflect.Descriptor instead.
 func (*Tier) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{25}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Tier) GetGeneration() uint64 {
@@ -3196,7 +3258,7 @@ type EpochStart struct {
 
 func (x *EpochStart) Reset() {
 	*x = EpochStart{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[26]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3208,7 +3270,7 @@ func (x *EpochStart) String() string {
 func (*EpochStart) ProtoMessage() {}
 
 func (x *EpochStart) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[26]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3221,7 +3283,7 @@ func (x *EpochStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochStart.ProtoReflect.Descriptor instead.
 func (*EpochStart) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{26}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *EpochStart) GetEpoch() int32 {
@@ -3248,7 +3310,7 @@ type TakeoverStart struct {
 
 func (x *TakeoverStart) Reset() {
 	*x = TakeoverStart{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[27]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3260,7 +3322,7 @@ func (x *TakeoverStart) String() string {
 func (*TakeoverStart) ProtoMessage() {}
 
 func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[27]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3273,7 +3335,7 @@ func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeoverStart.ProtoReflect.Descriptor instead.
 func (*TakeoverStart) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{27}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TakeoverStart) GetTakeover() uint32 {
@@ -3301,7 +3363,7 @@ type TierStore struct {
 
 func (x *TierStore) Reset() {
 	*x = TierStore{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[28]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3313,7 +3375,7 @@ func (x *TierStore) String() string {
 func (*TierStore) ProtoMessage() {}
 
 func (x *TierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[28]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3326,7 +3388,7 @@ func (x *TierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStore.ProtoReflect.Descriptor instead.
 func (*TierStore) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{28}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TierStore) GetId() string {
@@ -3363,7 +3425,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[29]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3375,7 +3437,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[29]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3388,7 +3450,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{29}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Claim) GetTakeover() uint32 {
@@ -3436,7 +3498,7 @@ type TierDeletion struct {
 
 func (x *TierDeletion) Reset() {
 	*x = TierDeletion{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[30]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3448,7 +3510,7 @@ func (x *TierDeletion) String() string {
 func (*TierDeletion) ProtoMessage() {}
 
 func (x *TierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[30]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3461,7 +3523,7 @@ func (x *TierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierDeletion.ProtoReflect.Descriptor instead.
 func (*TierDeletion) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{30}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *TierDeletion) GetTopic() []byte {
@@ -3493,7 +3555,7 @@ type Tiering struct {
 
 func (x *Tiering) Reset() {
 	*x = Tiering{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[31]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3505,7 +3567,7 @@ func (x *Tiering) String() string {
 func (*Tiering) ProtoMessage() {}
 
 func (x *Tiering) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[31]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3518,7 +3580,7 @@ func (x *Tiering) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tiering.ProtoReflect.Descriptor instead.
 func (*Tiering) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{31}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Tiering) GetStoreId() string {
@@ -3574,7 +3636,7 @@ var File_controller_internal_metadatapb_metadata_proto protoreflect.FileDescript
 
 const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\n" +
-	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xbc\x11\n" +
+	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xff\x11\n" +
 	"\x05Delta\x12)\n" +
 	"\x10metadata_version\x18\x01 \x01(\rR\x0fmetadataVersion\x12#\n" +
 	"\rimage_version\x18\x02 \x01(\x04R\fimageVersion\x12\x12\n" +
@@ -3622,10 +3684,14 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x15removed_group_configs\x18\x83\x01 \x03(\v2\x1b.felix.metadata.GroupConfigR\x13removedGroupConfigs\x121\n" +
 	"\amirrors\x18\xc8\x01 \x03(\v2\x16.felix.metadata.MirrorR\amirrors\x12(\n" +
 	"\x0fremoved_mirrors\x18\xc9\x01 \x03(\tR\x0eremovedMirrors\x122\n" +
-	"\atiering\x18\xca\x01 \x01(\v2\x17.felix.metadata.TieringR\atiering\x1a@\n" +
+	"\atiering\x18\xca\x01 \x01(\v2\x17.felix.metadata.TieringR\atiering\x12A\n" +
+	"\rshelf_periods\x18\x90\x03 \x03(\v2\x1b.felix.metadata.ShelfPeriodR\fshelfPeriods\x1a@\n" +
 	"\x12TopicDefaultsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbe\x06\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\";\n" +
+	"\vShelfPeriod\x12\x17\n" +
+	"\afrom_ms\x18\x01 \x01(\x03R\x06fromMs\x12\x13\n" +
+	"\x05to_ms\x18\x02 \x01(\x03R\x04toMs\"\xbe\x06\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06broker\x18\x02 \x01(\x05R\x06broker\x12\x1d\n" +
@@ -3981,98 +4047,100 @@ func file_controller_internal_metadatapb_metadata_proto_rawDescGZIP() []byte {
 	return file_controller_internal_metadatapb_metadata_proto_rawDescData
 }
 
-var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
 	(*Delta)(nil),              // 0: felix.metadata.Delta
-	(*Node)(nil),               // 1: felix.metadata.Node
-	(*Tenant)(nil),             // 2: felix.metadata.Tenant
-	(*SigningKey)(nil),         // 3: felix.metadata.SigningKey
-	(*User)(nil),               // 4: felix.metadata.User
-	(*Credential)(nil),         // 5: felix.metadata.Credential
-	(*Revocation)(nil),         // 6: felix.metadata.Revocation
-	(*Issuer)(nil),             // 7: felix.metadata.Issuer
-	(*Login)(nil),              // 8: felix.metadata.Login
-	(*Receipt)(nil),            // 9: felix.metadata.Receipt
-	(*Namespace)(nil),          // 10: felix.metadata.Namespace
-	(*Limits)(nil),             // 11: felix.metadata.Limits
-	(*Topic)(nil),              // 12: felix.metadata.Topic
-	(*Partition)(nil),          // 13: felix.metadata.Partition
-	(*Replacement)(nil),        // 14: felix.metadata.Replacement
-	(*PartitionUpdate)(nil),    // 15: felix.metadata.PartitionUpdate
-	(*Cache)(nil),              // 16: felix.metadata.Cache
-	(*Quota)(nil),              // 17: felix.metadata.Quota
-	(*Policy)(nil),             // 18: felix.metadata.Policy
-	(*Grouping)(nil),           // 19: felix.metadata.Grouping
-	(*GroupConfig)(nil),        // 20: felix.metadata.GroupConfig
-	(*Mirror)(nil),             // 21: felix.metadata.Mirror
-	(*MirroredTopic)(nil),      // 22: felix.metadata.MirroredTopic
-	(*MirroredShard)(nil),      // 23: felix.metadata.MirroredShard
-	(*AbortedTransaction)(nil), // 24: felix.metadata.AbortedTransaction
-	(*Tier)(nil),               // 25: felix.metadata.Tier
-	(*EpochStart)(nil),         // 26: felix.metadata.EpochStart
-	(*TakeoverStart)(nil),      // 27: felix.metadata.TakeoverStart
-	(*TierStore)(nil),          // 28: felix.metadata.TierStore
-	(*Claim)(nil),              // 29: felix.metadata.Claim
-	(*TierDeletion)(nil),       // 30: felix.metadata.TierDeletion
-	(*Tiering)(nil),            // 31: felix.metadata.Tiering
-	nil,                        // 32: felix.metadata.Delta.TopicDefaultsEntry
-	nil,                        // 33: felix.metadata.Topic.OverridesEntry
-	nil,                        // 34: felix.metadata.GroupConfig.ValuesEntry
-	nil,                        // 35: felix.metadata.Tiering.NodesEntry
+	(*ShelfPeriod)(nil),        // 1: felix.metadata.ShelfPeriod
+	(*Node)(nil),               // 2: felix.metadata.Node
+	(*Tenant)(nil),             // 3: felix.metadata.Tenant
+	(*SigningKey)(nil),         // 4: felix.metadata.SigningKey
+	(*User)(nil),               // 5: felix.metadata.User
+	(*Credential)(nil),         // 6: felix.metadata.Credential
+	(*Revocation)(nil),         // 7: felix.metadata.Revocation
+	(*Issuer)(nil),             // 8: felix.metadata.Issuer
+	(*Login)(nil),              // 9: felix.metadata.Login
+	(*Receipt)(nil),            // 10: felix.metadata.Receipt
+	(*Namespace)(nil),          // 11: felix.metadata.Namespace
+	(*Limits)(nil),             // 12: felix.metadata.Limits
+	(*Topic)(nil),              // 13: felix.metadata.Topic
+	(*Partition)(nil),          // 14: felix.metadata.Partition
+	(*Replacement)(nil),        // 15: felix.metadata.Replacement
+	(*PartitionUpdate)(nil),    // 16: felix.metadata.PartitionUpdate
+	(*Cache)(nil),              // 17: felix.metadata.Cache
+	(*Quota)(nil),              // 18: felix.metadata.Quota
+	(*Policy)(nil),             // 19: felix.metadata.Policy
+	(*Grouping)(nil),           // 20: felix.metadata.Grouping
+	(*GroupConfig)(nil),        // 21: felix.metadata.GroupConfig
+	(*Mirror)(nil),             // 22: felix.metadata.Mirror
+	(*MirroredTopic)(nil),      // 23: felix.metadata.MirroredTopic
+	(*MirroredShard)(nil),      // 24: felix.metadata.MirroredShard
+	(*AbortedTransaction)(nil), // 25: felix.metadata.AbortedTransaction
+	(*Tier)(nil),               // 26: felix.metadata.Tier
+	(*EpochStart)(nil),         // 27: felix.metadata.EpochStart
+	(*TakeoverStart)(nil),      // 28: felix.metadata.TakeoverStart
+	(*TierStore)(nil),          // 29: felix.metadata.TierStore
+	(*Claim)(nil),              // 30: felix.metadata.Claim
+	(*TierDeletion)(nil),       // 31: felix.metadata.TierDeletion
+	(*Tiering)(nil),            // 32: felix.metadata.Tiering
+	nil,                        // 33: felix.metadata.Delta.TopicDefaultsEntry
+	nil,                        // 34: felix.metadata.Topic.OverridesEntry
+	nil,                        // 35: felix.metadata.GroupConfig.ValuesEntry
+	nil,                        // 36: felix.metadata.Tiering.NodesEntry
 }
 var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
-	32, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
-	9,  // 1: felix.metadata.Delta.receipts:type_name -> felix.metadata.Receipt
-	1,  // 2: felix.metadata.Delta.nodes:type_name -> felix.metadata.Node
-	2,  // 3: felix.metadata.Delta.tenants:type_name -> felix.metadata.Tenant
-	10, // 4: felix.metadata.Delta.namespaces:type_name -> felix.metadata.Namespace
-	12, // 5: felix.metadata.Delta.topics:type_name -> felix.metadata.Topic
-	16, // 6: felix.metadata.Delta.caches:type_name -> felix.metadata.Cache
-	17, // 7: felix.metadata.Delta.quotas:type_name -> felix.metadata.Quota
-	18, // 8: felix.metadata.Delta.policies:type_name -> felix.metadata.Policy
-	19, // 9: felix.metadata.Delta.groupings:type_name -> felix.metadata.Grouping
-	15, // 10: felix.metadata.Delta.partition_updates:type_name -> felix.metadata.PartitionUpdate
-	10, // 11: felix.metadata.Delta.removed_namespaces:type_name -> felix.metadata.Namespace
-	16, // 12: felix.metadata.Delta.removed_caches:type_name -> felix.metadata.Cache
-	17, // 13: felix.metadata.Delta.removed_quotas:type_name -> felix.metadata.Quota
-	18, // 14: felix.metadata.Delta.removed_policies:type_name -> felix.metadata.Policy
-	19, // 15: felix.metadata.Delta.removed_groupings:type_name -> felix.metadata.Grouping
-	4,  // 16: felix.metadata.Delta.users:type_name -> felix.metadata.User
-	4,  // 17: felix.metadata.Delta.removed_users:type_name -> felix.metadata.User
-	6,  // 18: felix.metadata.Delta.revocations:type_name -> felix.metadata.Revocation
-	6,  // 19: felix.metadata.Delta.removed_revocations:type_name -> felix.metadata.Revocation
-	8,  // 20: felix.metadata.Delta.logins:type_name -> felix.metadata.Login
-	8,  // 21: felix.metadata.Delta.removed_logins:type_name -> felix.metadata.Login
-	20, // 22: felix.metadata.Delta.group_configs:type_name -> felix.metadata.GroupConfig
-	20, // 23: felix.metadata.Delta.removed_group_configs:type_name -> felix.metadata.GroupConfig
-	21, // 24: felix.metadata.Delta.mirrors:type_name -> felix.metadata.Mirror
-	31, // 25: felix.metadata.Delta.tiering:type_name -> felix.metadata.Tiering
-	3,  // 26: felix.metadata.Tenant.keys:type_name -> felix.metadata.SigningKey
-	7,  // 27: felix.metadata.Tenant.issuers:type_name -> felix.metadata.Issuer
-	11, // 28: felix.metadata.Tenant.quota:type_name -> felix.metadata.Limits
-	5,  // 29: felix.metadata.User.credentials:type_name -> felix.metadata.Credential
-	11, // 30: felix.metadata.Namespace.quota:type_name -> felix.metadata.Limits
-	33, // 31: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
-	13, // 32: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
-	22, // 33: felix.metadata.Topic.mirror:type_name -> felix.metadata.MirroredTopic
-	14, // 34: felix.metadata.Partition.replaced:type_name -> felix.metadata.Replacement
-	25, // 35: felix.metadata.Partition.tier:type_name -> felix.metadata.Tier
-	13, // 36: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
-	34, // 37: felix.metadata.GroupConfig.values:type_name -> felix.metadata.GroupConfig.ValuesEntry
-	23, // 38: felix.metadata.MirroredTopic.shards:type_name -> felix.metadata.MirroredShard
-	24, // 39: felix.metadata.MirroredShard.aborted:type_name -> felix.metadata.AbortedTransaction
-	26, // 40: felix.metadata.Tier.epochs:type_name -> felix.metadata.EpochStart
-	27, // 41: felix.metadata.Tier.takeovers:type_name -> felix.metadata.TakeoverStart
-	30, // 42: felix.metadata.Tiering.deletions:type_name -> felix.metadata.TierDeletion
-	35, // 43: felix.metadata.Tiering.nodes:type_name -> felix.metadata.Tiering.NodesEntry
-	29, // 44: felix.metadata.Tiering.claim:type_name -> felix.metadata.Claim
-	29, // 45: felix.metadata.Tiering.previous_claim:type_name -> felix.metadata.Claim
-	28, // 46: felix.metadata.Tiering.NodesEntry.value:type_name -> felix.metadata.TierStore
-	47, // [47:47] is the sub-list for method output_type
-	47, // [47:47] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	33, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
+	10, // 1: felix.metadata.Delta.receipts:type_name -> felix.metadata.Receipt
+	2,  // 2: felix.metadata.Delta.nodes:type_name -> felix.metadata.Node
+	3,  // 3: felix.metadata.Delta.tenants:type_name -> felix.metadata.Tenant
+	11, // 4: felix.metadata.Delta.namespaces:type_name -> felix.metadata.Namespace
+	13, // 5: felix.metadata.Delta.topics:type_name -> felix.metadata.Topic
+	17, // 6: felix.metadata.Delta.caches:type_name -> felix.metadata.Cache
+	18, // 7: felix.metadata.Delta.quotas:type_name -> felix.metadata.Quota
+	19, // 8: felix.metadata.Delta.policies:type_name -> felix.metadata.Policy
+	20, // 9: felix.metadata.Delta.groupings:type_name -> felix.metadata.Grouping
+	16, // 10: felix.metadata.Delta.partition_updates:type_name -> felix.metadata.PartitionUpdate
+	11, // 11: felix.metadata.Delta.removed_namespaces:type_name -> felix.metadata.Namespace
+	17, // 12: felix.metadata.Delta.removed_caches:type_name -> felix.metadata.Cache
+	18, // 13: felix.metadata.Delta.removed_quotas:type_name -> felix.metadata.Quota
+	19, // 14: felix.metadata.Delta.removed_policies:type_name -> felix.metadata.Policy
+	20, // 15: felix.metadata.Delta.removed_groupings:type_name -> felix.metadata.Grouping
+	5,  // 16: felix.metadata.Delta.users:type_name -> felix.metadata.User
+	5,  // 17: felix.metadata.Delta.removed_users:type_name -> felix.metadata.User
+	7,  // 18: felix.metadata.Delta.revocations:type_name -> felix.metadata.Revocation
+	7,  // 19: felix.metadata.Delta.removed_revocations:type_name -> felix.metadata.Revocation
+	9,  // 20: felix.metadata.Delta.logins:type_name -> felix.metadata.Login
+	9,  // 21: felix.metadata.Delta.removed_logins:type_name -> felix.metadata.Login
+	21, // 22: felix.metadata.Delta.group_configs:type_name -> felix.metadata.GroupConfig
+	21, // 23: felix.metadata.Delta.removed_group_configs:type_name -> felix.metadata.GroupConfig
+	22, // 24: felix.metadata.Delta.mirrors:type_name -> felix.metadata.Mirror
+	32, // 25: felix.metadata.Delta.tiering:type_name -> felix.metadata.Tiering
+	1,  // 26: felix.metadata.Delta.shelf_periods:type_name -> felix.metadata.ShelfPeriod
+	4,  // 27: felix.metadata.Tenant.keys:type_name -> felix.metadata.SigningKey
+	8,  // 28: felix.metadata.Tenant.issuers:type_name -> felix.metadata.Issuer
+	12, // 29: felix.metadata.Tenant.quota:type_name -> felix.metadata.Limits
+	6,  // 30: felix.metadata.User.credentials:type_name -> felix.metadata.Credential
+	12, // 31: felix.metadata.Namespace.quota:type_name -> felix.metadata.Limits
+	34, // 32: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
+	14, // 33: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
+	23, // 34: felix.metadata.Topic.mirror:type_name -> felix.metadata.MirroredTopic
+	15, // 35: felix.metadata.Partition.replaced:type_name -> felix.metadata.Replacement
+	26, // 36: felix.metadata.Partition.tier:type_name -> felix.metadata.Tier
+	14, // 37: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
+	35, // 38: felix.metadata.GroupConfig.values:type_name -> felix.metadata.GroupConfig.ValuesEntry
+	24, // 39: felix.metadata.MirroredTopic.shards:type_name -> felix.metadata.MirroredShard
+	25, // 40: felix.metadata.MirroredShard.aborted:type_name -> felix.metadata.AbortedTransaction
+	27, // 41: felix.metadata.Tier.epochs:type_name -> felix.metadata.EpochStart
+	28, // 42: felix.metadata.Tier.takeovers:type_name -> felix.metadata.TakeoverStart
+	31, // 43: felix.metadata.Tiering.deletions:type_name -> felix.metadata.TierDeletion
+	36, // 44: felix.metadata.Tiering.nodes:type_name -> felix.metadata.Tiering.NodesEntry
+	30, // 45: felix.metadata.Tiering.claim:type_name -> felix.metadata.Claim
+	30, // 46: felix.metadata.Tiering.previous_claim:type_name -> felix.metadata.Claim
+	29, // 47: felix.metadata.Tiering.NodesEntry.value:type_name -> felix.metadata.TierStore
+	48, // [48:48] is the sub-list for method output_type
+	48, // [48:48] is the sub-list for method input_type
+	48, // [48:48] is the sub-list for extension type_name
+	48, // [48:48] is the sub-list for extension extendee
+	0,  // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_controller_internal_metadatapb_metadata_proto_init() }
@@ -4086,7 +4154,7 @@ func file_controller_internal_metadatapb_metadata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controller_internal_metadatapb_metadata_proto_rawDesc), len(file_controller_internal_metadatapb_metadata_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   36,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -61,29 +61,6 @@ func (s *Seeder) awaitLeader(ctx context.Context, call func(context.Context) err
 	return err
 }
 
-// EnsureMigrated migrates metadata version 1, if the cluster still has it. A broker must register first, because a
-// leader of 0.3.0 would count it as a node that is down.
-func (s *Seeder) EnsureMigrated(ctx context.Context) error {
-	if !s.Controller.NeedsMigration() {
-		return nil
-	}
-	res, err := s.Propose(ctx, metadata.FinalizeMetadataVersion{Version: metadata.MetadataV2})
-	if err != nil && s.Controller.NeedsMigration() { // another node may have succeeded meanwhile
-		return fmt.Errorf("a leader of 0.3.0 cannot migrate metadata version 1 for this node: %w; put 0.3.0 back on this "+
-			"node and run %s once all nodes are up, or upgrade all controllers together", err,
-			metadata.MetadataV2.FinalizeCommand())
-	}
-	// A leader of 0.3.0 returns the topics that it has changed, and does not log them.
-	var enabled []string
-	for _, item := range res.Items {
-		enabled = append(enabled, item.Topic.Tenant+"/"+item.Topic.FullName())
-	}
-	if enabled != nil {
-		s.Logger.Info("migrated the metadata from version 1 to 2", zap.Strings("enabled_dead_letter_topics", enabled))
-	}
-	return nil
-}
-
 // EnsureTenants creates the anonymous tenant and the tenants of static SASL users, each with the default namespace.
 func (s *Seeder) EnsureTenants(ctx context.Context) error {
 	names := make([]string, 0, len(s.Config.Kafka.PlainUsers)+1)

@@ -44,11 +44,7 @@ func (s *backupSource) Probe(ctx context.Context, probes []backup.Probe) ([]byte
 	for i, p := range probes {
 		logs[i] = p.String()
 	}
-	body, err := s.get(ctx, "/v1/backup/probes?logs="+strings.Join(logs, ","))
-	if e, ok := errors.AsType[*cli.APIError](err); ok && e.Status == http.StatusNotFound {
-		return nil, errors.ErrUnsupported // the server runs 0.3.0
-	}
-	return body, err
+	return s.get(ctx, "/v1/backup/probes?logs="+strings.Join(logs, ","))
 }
 
 // Cut implements backup.Source.

@@ -122,7 +122,7 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 		return nil, cli.WithOp("partitions", err)
 	}
 	if !isComplete(&report) {
-		return nil, cli.RejectedErrorf("the node's report is incomplete; felixctl requires Felix 0.3.0 or later")
+		return nil, cli.RejectedErrorf("the node's report is incomplete; felixctl requires Felix 0.4.0 or later")
 	}
 	sum, sh := report.Summary, &s.Shards
 	sh.Total, sh.Leaderless, sh.Unplaceable, sh.Examples = sum.Total, sum.Offline, sum.Unplaceable, sum.Examples

@@ -35,7 +35,7 @@ func (a *app) finalizeCommand() *cobra.Command {
 	var dryRun bool
 	cmd := &cobra.Command{
 		Use: "finalize FEATURE", Short: "Enable a feature or metadata version permanently", Args: cli.ExactArgs(1),
-		Example: "  felixctl features finalize metadata_v3 --dry-run",
+		Example: "  felixctl features finalize metadata_v4 --dry-run",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 			var res apitypes.Finalized
 			name, path := cli.EscapeUnprintable(args[0]), cli.JoinPath("v1", "fleet", "features", args[0], "finalize")

@@ -256,9 +256,6 @@ A removed node can return only with a new certificate and an empty data director
 		for _, warning := range change.Warnings {
 			a.Warnf("%s", warning)
 		}
-		if len(change.Warnings) == 0 { // a current controller always has one
-			a.Warnf("the controller has yet to be upgraded, so check for yourself that enough nodes remain")
-		}
 		if flags.dryRun {
 			return a.printForecast(&change.Forecast)
 		}

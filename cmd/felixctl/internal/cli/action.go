@@ -95,9 +95,6 @@ func (x *Action) Preview(ctx context.Context, req, out any) (served bool, _ erro
 		x.Unavailable = err
 	case e.Status == http.StatusForbidden && x.NoListener:
 		// The action is denied too. With a listener, the user may have a token that allows more.
-	case e.Message == apitypes.NoRouteMessage:
-		err = RejectedErrorf("the server has yet to be upgraded")
-		x.Unavailable = err
 	case e.Status == http.StatusServiceUnavailable, e.Status == http.StatusForbidden, e.Status == http.StatusUnauthorized:
 		x.Unavailable = e
 	default:

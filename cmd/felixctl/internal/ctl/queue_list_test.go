@@ -7,25 +7,18 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"path/filepath"
-	"strings"
 	"sync/atomic"
 	"testing"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 )
 
-// apiProxy returns the flag for a proxy of the control API, and the number of its requests. It responds with 404 to the
-// paths that end with one of missing.
-func (s *testServer) apiProxy(t *testing.T, missing ...string) (flags []string, requests *atomic.Int32) {
+// apiProxy returns the flag for a proxy of the control API, and the number of its requests.
+func (s *testServer) apiProxy(t *testing.T) (flags []string, requests *atomic.Int32) {
 	requests = new(atomic.Int32)
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: s.Addrs().API})
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		requests.Add(1)
-		for _, suffix := range missing {
-			if strings.HasSuffix(r.URL.Path, suffix) {
-				r.URL.Path = "/v1/missing"
-			}
-		}
 		proxy.ServeHTTP(w, r)
 	}))
 	t.Cleanup(server.Close)
@@ -50,9 +43,6 @@ func TestQueueListAndBackupDoNotAskForEachTopic(t *testing.T) {
 		if runner(t, flags...)(cli.ExitOK, line, want); requests.Load() > topics/2 {
 			t.Errorf("%s made %d requests", line, requests.Load())
 		}
-		// A server of 0.3.0 lacks these.
-		flags, _ = s.apiProxy(t, "/default/queue-groups", "/backup/probes")
-		runner(t, flags...)(cli.ExitOK, line, want)
 	}
 
 	token := mintToken(t, s.devDir(), nil, "stream.manage:stream:default/default/t7", "stream.subscribe:stream:default/default/*")

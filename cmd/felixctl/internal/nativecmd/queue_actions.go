@@ -38,7 +38,7 @@ func (a *app) withQueueAction(ctx context.Context, args []string, name string, w
 }
 
 // watchTopic returns a function that fails if the topic of q has been replaced meanwhile. It cannot tell if the user
-// may not read the topic, or if the server is of release 0.3.0.
+// may not read the topic.
 func (q *queueTarget) watchTopic(ctx context.Context) (check func() error) {
 	bounds, _ := q.conn.Bounds(ctx, q.stream, 0)
 	o := client.ReadOptions{From: bounds.End, MaxRecords: 1}
@@ -243,15 +243,7 @@ func (a *app) deleteNatively(ctx context.Context, q *queueTarget, action *cli.Ac
 	if err := a.confirmNatively(ctx, q, action, "delete "+q.name+" and its dead letters", force); err != nil {
 		return err
 	}
-	_, err := mapShards(ctx, q, q.shards, concurrentRequests, q.Retire)
-	if errors.Is(err, client.ErrInvalidRequest) || errors.Is(err, client.ErrUnsupported) { // before metadata version 3
-		if !force {
-			return cli.RejectedErrorf("a running worker would create %s again, and repeat its finished jobs: upgrade "+
-				"every node and run felixctl features finalize metadata_v3, or stop the workers and pass --force", q.name)
-		}
-		_, err = mapShards(ctx, q, q.shards, concurrentRequests, q.Delete)
-	}
-	if err != nil {
+	if _, err := mapShards(ctx, q, q.shards, concurrentRequests, q.Retire); err != nil {
 		return err
 	}
 	return a.PrintDone(map[string]bool{"deleted": true}, "deleted %s", q.name)

@@ -3,11 +3,9 @@ package nativecmd
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 	"maps"
-	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -91,12 +89,8 @@ func (a *app) allQueues(ctx context.Context, c *cli.ControlClient) streamQueues 
 		if a.Namespace != ids.DefaultNamespace {
 			query.Set("namespace", a.Namespace)
 		}
-		started, failed := false, false
+		failed := false
 		for s, err := range cli.ListItems[apitypes.StreamQueues](ctx, c, c.TenantPath("queue-groups"), query) {
-			if e, ok := errors.AsType[*cli.APIError](err); ok && e.Status == http.StatusNotFound && !started {
-				a.queuesOfEachStream(ctx, c)(yield) // a server of 0.3.0 has no such list
-				return
-			}
 			name := cli.StreamName{Namespace: s.Namespace, Stream: s.Stream}
 			queues := summarizeQueues(name, s.Groups)
 			// The stream's own list either succeeds by now, or fails with the right remedy and exit code. Only the first
@@ -104,21 +98,7 @@ func (a *app) allQueues(ctx context.Context, c *cli.ControlClient) streamQueues 
 			if unread := s.Denied || s.Error != ""; unread && !failed {
 				queues, err = queuesOf(ctx, c, name)
 			}
-			started, failed = true, failed || err != nil
-			if !yield(queues, err) {
-				return
-			}
-		}
-	}
-}
-
-func (a *app) queuesOfEachStream(ctx context.Context, c *cli.ControlClient) streamQueues {
-	return func(yield func(map[string]QueueSummary, error) bool) {
-		for s, err := range cli.ListItems[apitypes.Stream](ctx, c, cli.StreamsPath(c), nil) {
-			var queues map[string]QueueSummary
-			if err == nil && s.Durable && a.Selects(s.Namespace) {
-				queues, err = queuesOf(ctx, c, cli.StreamName{Namespace: s.Namespace, Stream: s.Stream})
-			}
+			failed = failed || err != nil
 			if !yield(queues, err) {
 				return
 			}

@@ -50,7 +50,7 @@ func (r *subscriber) Run(ctx context.Context) error {
 	mayWait := !r.flags.HasUntil || endsInFuture || r.flags.Until.Kind == logpos.FromOffset
 	hasEnd := r.flags.Exit || r.flags.HasUntil
 	var identity client.Position
-	if hasEnd {
+	if hasEnd && len(shards) > 1 {
 		identity, _ = r.identify(ctx, shards[0], "") // the read reports any failure that matters to it
 	}
 	if mayWait && !r.flags.Exit {
@@ -64,8 +64,7 @@ func (r *subscriber) Run(ctx context.Context) error {
 	serverResponds := err == nil || cli.ExitStatusOf(err) != cli.ExitUnreachable && ctx.Err() == nil
 	oneReadWasEnough := r.pages == 1 && r.flags.Done() // its records cannot be from two topics
 	if serverResponds && !oneReadWasEnough && identity != "" {
-		// On a server of 0.3.0, range reads name only the topic, so they would have continued in a new topic
-		// of that name, or failed at its end.
+		// A read verifies only its own shard, and a later shard may have been planned in a new topic of that name.
 		if _, err := r.identify(ctx, shards[0], identity); errors.Is(err, client.ErrReplaced) {
 			return fmt.Errorf("%w; the output may be incomplete, and may have records of both topics",
 				recordio.ReplacedError(r.stream.String()))
@@ -335,7 +334,7 @@ func (r *subscriber) startOfLast(ctx context.Context, shard uint32, b client.Bou
 // shardRange is the half-open range of offsets to read in one shard.
 type shardRange struct {
 	from, to int64
-	log      client.Position // identifies the records below to; empty if the server cannot
+	log      client.Position // identifies the records below to
 }
 
 // readAll prints the planned range of each shard in turn. It never waits for new records. Unless positions is nil, it

@@ -13878,7 +13878,7 @@ type CopiedGroup struct {
 	Offsets       []*CopiedOffset        `protobuf:"bytes,5,rep,name=offsets" json:"offsets,omitempty"`
 	Complete      [][]byte               `protobuf:"bytes,6,rep,name=complete" json:"complete,omitempty"`
 	Queues        []*CopiedOffset        `protobuf:"bytes,7,rep,name=queues" json:"queues,omitempty"`
-	WithState     []*ShardID             `protobuf:"bytes,320,rep,name=with_state,json=withState" json:"with_state,omitempty"` // from metadata version 3 on
+	WithState     []*ShardID             `protobuf:"bytes,320,rep,name=with_state,json=withState" json:"with_state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
