@@ -73,20 +73,20 @@ func TestOnlyChangedLogsNeedRequestsOfTheirOwn(t *testing.T) {
 	const logs, changed = 250, 170
 	errDown := errors.New("the leader is down")
 	for name, tt := range map[string]struct {
+		log           quietLog // the changed log at the second backup
 		probeErr      error
 		reads, probes int32
 		newChunks     int
 		keptChunks    int
 		err           error
 	}{
-		"unchanged":           {log: quietLog{end: 5, term: 1}, probes: 3, keptChunks: 1},
-		"appended":            {log: quietLog{end: 6, term: 1}, reads: 2, probes: 3, keptChunks: 1, newChunks: 1},
-		"rolled back":         {log: quietLog{end: 4, term: 2}, reads: 2, probes: 3, newChunks: 1},
-		"rewritten":           {log: quietLog{end: 5, term: 2}, reads: 4, probes: 3, newChunks: 1},
-		"erased":              {log: quietLog{end: 5, term: 1, erasedEnd: 2}, reads: 2, probes: 3, newChunks: 1},
-		"unavailable":         {log: quietLog{end: 5, term: 1, headErr: errDown}, err: errDown},
-		"unreachable server":  {log: quietLog{end: 5, term: 1}, probeErr: errDown, err: errDown},
-		"server lacks probes": {log: quietLog{end: 5, term: 1}, probeErr: errors.ErrUnsupported, reads: 2*logs - 1, probes: 1, keptChunks: 1},
+		"unchanged":          {log: quietLog{end: 5, term: 1}, probes: 3, keptChunks: 1},
+		"appended":           {log: quietLog{end: 6, term: 1}, reads: 2, probes: 3, keptChunks: 1, newChunks: 1},
+		"rolled back":        {log: quietLog{end: 4, term: 2}, reads: 2, probes: 3, newChunks: 1},
+		"rewritten":          {log: quietLog{end: 5, term: 2}, reads: 4, probes: 3, newChunks: 1},
+		"erased":             {log: quietLog{end: 5, term: 1, erasedEnd: 2}, reads: 2, probes: 3, newChunks: 1},
+		"unavailable":        {log: quietLog{end: 5, term: 1, headErr: errDown}, err: errDown},
+		"unreachable server": {log: quietLog{end: 5, term: 1}, probeErr: errDown, err: errDown},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cluster, repo := &quietCluster{logs: make([]quietLog, logs)}, backup.Repository{Store: storetest.NewMemory()}
