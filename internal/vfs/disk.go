@@ -9,6 +9,8 @@ type Disk interface {
 	VolumeFS
 	// Space returns the capacity of the volume that contains dir.
 	Space(dir string) (Space, error)
+	// FileSystem returns the type of the volume that contains dir.
+	FileSystem(dir string) FileSystem
 }
 
 // Space implements Disk.

@@ -21,8 +21,8 @@ func TestUncachedReadsNeedNoAlignment(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	for _, off := range []int{0, 48, directAlignment, len(data) - 5, len(data), 2 * len(data)} {
-		for _, size := range []int{1, 5, directAlignment, directReadBytes + 1, len(data)} {
+	for _, off := range []int{0, 48, DirectAlignment, len(data) - 5, len(data), 2 * len(data)} {
+		for _, size := range []int{1, 5, DirectAlignment, directReadBytes + 1, len(data)} {
 			got, want := make([]byte, size), data[min(off, len(data)):min(off+size, len(data))]
 			n, err := f.ReadAt(got, int64(off))
 			if !bytes.Equal(got[:n], want) || errors.Is(err, io.EOF) != (n < size) {

@@ -20,3 +20,14 @@ type Volume interface {
 	// Close releases the handle. It must not overlap Sync.
 	Close() error
 }
+
+// FileSystem is a type of file system.
+type FileSystem uint8
+
+// The file systems that Felix treats specially.
+const (
+	OtherFileSystem FileSystem = iota
+	Ext4
+	XFS
+	Btrfs
+)

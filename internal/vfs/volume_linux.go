@@ -14,8 +14,27 @@ type osVolume struct {
 	dir string
 }
 
-// OpenVolume implements VolumeFS. Kernels before 5.8 do not report errors from syncfs, so it is not used there.
-func (OS) OpenVolume(dir string) (Volume, error) {
+// FileSystem implements Disk.
+func (OS) FileSystem(dir string) FileSystem {
+	var st unix.Statfs_t
+	if retryOnEINTR(func() error { return unix.Statfs(dir, &st) }) != nil {
+		return OtherFileSystem
+	}
+	switch uint32(st.Type) {
+	case unix.EXT4_SUPER_MAGIC:
+		return Ext4
+	case unix.XFS_SUPER_MAGIC:
+		return XFS
+	case unix.BTRFS_SUPER_MAGIC:
+		return Btrfs
+	default:
+		return OtherFileSystem
+	}
+}
+
+// OpenVolume implements VolumeFS. Kernels before 5.8 do not report errors from syncfs, so it is not used there. Nor is
+// it used on an unknown file system: on FUSE and on shared folders it can report success without syncing.
+func (o OS) OpenVolume(dir string) (Volume, error) {
 	var name unix.Utsname
 	if err := unix.Uname(&name); err != nil || !kernelAtLeast(name.Release[:], 5, 8) {
 		return nil, ErrNoSyncfs
@@ -28,6 +47,10 @@ func (OS) OpenVolume(dir string) (Volume, error) {
 	if err != nil {
 		return nil, pathError("open", dir, err)
 	}
+	if o.FileSystem(dir) == OtherFileSystem {
+		_ = unix.Close(fd)
+		return nil, ErrNoSyncfs
+	}
 	w := &osVolume{dir: dir}
 	w.fd.Store(int32(fd))
 	return w, nil
@@ -35,7 +58,12 @@ func (OS) OpenVolume(dir string) (Volume, error) {
 
 // Sync implements Volume.
 func (w *osVolume) Sync() error {
-	return pathError("syncfs", w.dir, retryOnEINTR(func() error { return unix.Syncfs(int(w.fd.Load())) }))
+	fd := int(w.fd.Load())
+	if err := retryOnEINTR(func() error { return unix.Syncfs(fd) }); err != nil {
+		return pathError("syncfs", w.dir, err)
+	}
+	// Before Linux 5.17, syncfs ignores a failed commit of the file system's journal. An ordinary sync reports it.
+	return pathError("fsync", w.dir, retryOnEINTR(func() error { return fsync(fd) }))
 }
 
 // Close implements Volume.

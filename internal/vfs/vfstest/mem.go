@@ -21,6 +21,8 @@ type Mem struct {
 	// entryOps lists the unsynced directory changes, oldest first.
 	entryOps []entryOp
 	hook     func(Op)
+	// writeBackErrors counts the calls of FailWriteBack.
+	writeBackErrors int
 }
 
 var _ vfs.FS = (*Mem)(nil)
@@ -162,9 +164,29 @@ func (m *Mem) openFile(name string, flag int) (f *memFile, changed bool, err err
 	}
 	f = &memFile{
 		fs: m, node: n, name: name,
-		readable: access != os.O_WRONLY, writable: access != os.O_RDONLY,
+		readable: access != os.O_WRONLY, writable: access != os.O_RDONLY, seenErrors: n.writeBackErrors,
+	}
+	if n.openFiles++; n.unseen {
+		f.seenErrors--
 	}
 	return f, changed, nil
+}
+
+// FailWriteBack simulates a write-back that fails in the background. The unsynced writes of the file stay readable, but
+// never become durable. Each File and Volume that is open now reports the error once, in its next sync. A File that is
+// opened later does so only if no File has reported it yet, and the file has been open ever since.
+func (m *Mem) FailWriteBack(name string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	n, err := m.lookupLocked(splitName(name))
+	if err != nil {
+		return &os.PathError{Op: "write back", Path: name, Err: err}
+	}
+	n.dropPendingWrites()
+	n.writeBackErrors++
+	n.unseen = n.openFiles > 0
+	m.writeBackErrors++
+	return nil
 }
 
 // Remove implements FS.

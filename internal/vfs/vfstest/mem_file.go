@@ -21,6 +21,10 @@ type memNode struct {
 	data    []byte
 	synced  []byte
 	pending []dataOp
+
+	// Files only: failed write-backs, as Linux counts them. unseen means that no sync has reported the last one.
+	openFiles, writeBackErrors int
+	unseen                     bool
 }
 
 // dataOp is an unsynced change to a file: a write of bytes at off, or a truncation to off if bytes is nil. The bytes
@@ -87,6 +91,7 @@ type memFile struct {
 	name               string
 	readable, writable bool
 	closed             atomic.Bool
+	seenErrors         int // the value of node.writeBackErrors that f has reported; guarded by Mem.mu
 }
 
 // check returns an error if f is closed or its access mode does not allow the operation.
@@ -155,6 +160,11 @@ func (f *memFile) Close() error {
 	if f.closed.Swap(true) {
 		return f.wrap("close", os.ErrClosed)
 	}
+	f.fs.mu.Lock()
+	defer f.fs.mu.Unlock()
+	if f.node.openFiles--; f.node.openFiles == 0 {
+		f.node.unseen = false // the kernel may evict the inode, and its error with it
+	}
 	return nil
 }
 
@@ -194,6 +204,9 @@ func (f *memFile) sync(kind OpKind, name string) error {
 	if err == nil {
 		f.fs.mu.Lock()
 		f.node.sync()
+		if f.seenErrors != f.node.writeBackErrors {
+			f.seenErrors, f.node.unseen, err = f.node.writeBackErrors, false, syscall.EIO
+		}
 		f.fs.mu.Unlock()
 	}
 	f.fs.runHook(Op{Kind: kind, Path: f.name}, err)

@@ -1,6 +1,8 @@
 package vfstest
 
 import (
+	"syscall"
+
 	"github.com/felixlog/felix/internal/vfs"
 )
 
@@ -10,13 +12,20 @@ var (
 )
 
 // memVolume implements Volume for Mem.
-type memVolume struct{ fs *Mem }
+type memVolume struct {
+	fs         *Mem
+	seenErrors int // the value of fs.writeBackErrors that it has reported
+}
 
 // OpenVolume implements VolumeFS.
-func (m *Mem) OpenVolume(string) (vfs.Volume, error) { return memVolume{m}, nil }
+func (m *Mem) OpenVolume(string) (vfs.Volume, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return &memVolume{m, m.writeBackErrors}, nil
+}
 
 // Sync implements Volume.
-func (w memVolume) Sync() error {
+func (w *memVolume) Sync() error {
 	m := w.fs
 	m.mu.Lock()
 	m.eachFileLocked((*memNode).sync)
@@ -24,16 +33,20 @@ func (w memVolume) Sync() error {
 		m.entryOps[i].apply()
 	}
 	m.entryOps = nil
+	var err error
+	if w.seenErrors != m.writeBackErrors {
+		w.seenErrors, err = m.writeBackErrors, syscall.EIO
+	}
 	m.mu.Unlock()
-	m.runHook(Op{Kind: OpSyncfs}, nil)
-	return nil
+	m.runHook(Op{Kind: OpSyncfs}, err)
+	return err
 }
 
 // Close implements Volume.
-func (memVolume) Close() error { return nil }
+func (*memVolume) Close() error { return nil }
 
 // dropUnsynced simulates a failed syncfs by dropping the pending writes of every file.
-func (w memVolume) dropUnsynced() {
+func (w *memVolume) dropUnsynced() {
 	w.fs.mu.Lock()
 	defer w.fs.mu.Unlock()
 	w.fs.eachFileLocked((*memNode).dropPendingWrites)
