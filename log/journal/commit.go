@@ -273,6 +273,12 @@ func (j *Journal) stateRecordsLocked() []byte {
 		if sl.Marker != (Marker{}) {
 			b = appendRecord(b, record{kind: kindMarker, shard: sl.shard, marker: sl.Marker})
 		}
+		if sl.Generation != 0 {
+			b = appendRecord(b, record{kind: kindGeneration, shard: sl.shard, generation: sl.Generation})
+		}
+	}
+	if j.st.hasRedo {
+		b = appendRecord(b, record{kind: kindRedo, redo: j.st.redo}) // after the drops, which would raise the generations
 	}
 	if j.st.clean {
 		b = appendRecord(b, record{kind: kindClean}) // last, because a later record would cancel it

@@ -6,7 +6,10 @@
 //   - the log start offset, and the leader epoch of the record before it;
 //   - the commit offset, below which the log must not be truncated;
 //   - the purged end: the offset after the last tombstone that compaction removed;
-//   - the marker with which a leader began its term.
+//   - the marker with which a leader began its term;
+//   - the generation, which cancels the log's earlier entries in the redo log.
+//
+// It also records which files of the redo log exist.
 //
 // # Invariants
 //

@@ -47,6 +47,9 @@ type Entry struct {
 	Marker Marker
 	// Dropped is true if the log was discarded, so any remaining files must be deleted. A new mark clears it.
 	Dropped bool
+	// Generation is the number of times that the log's entries in the redo log have been cancelled. Only entries of this
+	// generation apply to the log. A drop raises it too, once the journal has a record of the redo log.
+	Generation uint64
 }
 
 // mark returns e's durable mark.
@@ -85,6 +88,8 @@ type state struct {
 	shards     map[ids.ShardID]*shardState
 	marksKnown bool // MarkKnown for shards without an entry
 	clean      bool // the last record marks a clean shutdown
+	redo       Redo
+	hasRedo    bool // there is a record of the redo log, even if it names no file
 }
 
 func newState(known bool) *state {
@@ -123,7 +128,11 @@ func (s *state) apply(r record) {
 	case kindObsolete: // rejected by parsePayload
 	case kindDrop:
 		sl, e := s.shard(r.shard), emptyEntry(true)
-		e.Dropped = true
+		e.Dropped, e.Generation = true, sl.Generation
+		// Without a redo log the generations stay zero and need no records, so the previous release can read the file.
+		if s.hasRedo {
+			e.Generation++
+		}
 		sl.Entry = e
 	case kindForget:
 		for shard := range s.shards {
@@ -133,6 +142,11 @@ func (s *state) apply(r record) {
 		}
 	case kindSyncFailed:
 		s.shard(r.shard).SyncFailed = true
+	case kindRedo:
+		s.redo, s.hasRedo = r.redo, true
+	case kindGeneration:
+		sl := s.shard(r.shard)
+		sl.Generation = max(sl.Generation, r.generation)
 	case kindUnknownMarks:
 		s.marksKnown = false
 	case kindClean, kindOpened, kindSynced:

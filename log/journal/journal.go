@@ -282,8 +282,8 @@ func (j *Journal) SetMarker(shard ids.ShardID, m Marker, sync bool) error {
 	return j.commit(sync, false, record{kind: kindMarker, shard: shard, marker: m})
 }
 
-// Drop durably clears a log's entry and sets Entry.Dropped. The log must not be updating the
-// entry concurrently.
+// Drop durably clears a log's entry, sets Entry.Dropped and cancels the log's entries in the redo log, with one record.
+// The log must not be updating the entry concurrently.
 func (j *Journal) Drop(shard ids.ShardID) error {
 	j.mu.Lock()
 	if sl := j.st.shards[shard]; sl != nil {

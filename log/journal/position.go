@@ -32,5 +32,16 @@ func (j *Journal) Synced() Position {
 	return Position{File: j.seq, Bytes: j.synced}
 }
 
+// Topics returns the topics that have an entry, in unspecified order.
+func (j *Journal) Topics() []ids.TopicID {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	topics := map[ids.TopicID]bool{}
+	for shard := range j.st.shards {
+		topics[shard.Topic] = true
+	}
+	return slices.Collect(maps.Keys(topics))
+}
+
 // Shards returns the shards that have an entry, in unspecified order.
 func (v *View) Shards() []ids.ShardID { return slices.Collect(maps.Keys(v.st.shards)) }

@@ -36,17 +36,21 @@ const (
 	kindPurged       kind = 12
 	kindDrop         kind = 13 // see Entry.Dropped
 	kindMarker       kind = 14 // see Entry.Marker
+	kindRedo         kind = 15 // see Journal.SetRedo
+	kindGeneration   kind = 16 // see Entry.Generation
 )
 
 // record is a decoded journal record. Its kind determines which fields are used.
 type record struct {
-	kind   kind
-	shard  ids.ShardID
-	mark   Mark
-	marker Marker
-	offset ids.Offset
-	epoch  ids.LeaderEpoch
-	synced int64 // length of the file known to be synced when the record was written
+	kind       kind
+	shard      ids.ShardID
+	mark       Mark
+	marker     Marker
+	offset     ids.Offset
+	epoch      ids.LeaderEpoch
+	redo       Redo
+	generation uint64
+	synced     int64 // length of the file known to be synced when the record was written
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -81,6 +85,12 @@ func appendRecord(dst []byte, r record) []byte {
 	case kindStart, kindCommit, kindPurged:
 		dst = appendShard(dst, r.shard)
 		dst = binary.BigEndian.AppendUint64(dst, uint64(r.offset))
+	case kindGeneration:
+		dst = appendShard(dst, r.shard)
+		dst = binary.BigEndian.AppendUint64(dst, r.generation)
+	case kindRedo:
+		dst = binary.BigEndian.AppendUint64(dst, r.redo.Laps)
+		dst = binary.BigEndian.AppendUint64(dst, r.redo.Kept)
 	case kindSyncFailed, kindDrop:
 		dst = appendShard(dst, r.shard)
 	case kindForget:
@@ -131,7 +141,7 @@ func parseRecord(b []byte) (r record, n int, err error) {
 var payloadBytes = map[kind]int{
 	kindMark: 48, kindStart: 28, kindCommit: 28, kindForget: 16,
 	kindClean: 0, kindOpened: 0, kindSynced: 0, kindUnknownMarks: 0, kindSyncFailed: 20,
-	kindStartEpoch: 32, kindPurged: 28, kindDrop: 20, kindMarker: 36,
+	kindStartEpoch: 32, kindPurged: 28, kindDrop: 20, kindMarker: 36, kindRedo: 16, kindGeneration: 28,
 }
 
 func (r *record) parsePayload(p []byte) error {
@@ -145,7 +155,7 @@ func (r *record) parsePayload(p []byte) error {
 	if len(p) != want || r.synced < 0 {
 		return errCorrupt
 	}
-	if len(p) >= 16 {
+	if len(p) >= 16 && r.kind != kindRedo {
 		copy(r.shard.Topic[:], p)
 	}
 	if len(p) >= 20 {
@@ -170,6 +180,10 @@ func (r *record) parsePayload(p []byte) error {
 		}
 	case kindStart, kindCommit, kindPurged:
 		r.offset = ids.Offset(binary.BigEndian.Uint64(p[20:]))
+	case kindGeneration:
+		r.generation = binary.BigEndian.Uint64(p[20:])
+	case kindRedo:
+		r.redo = Redo{Laps: binary.BigEndian.Uint64(p), Kept: binary.BigEndian.Uint64(p[8:])}
 	case kindForget, kindClean, kindOpened, kindSynced, kindUnknownMarks, kindSyncFailed, kindDrop, kindObsolete:
 	}
 	return nil

@@ -33,6 +33,8 @@ func sampleRecords() []record {
 		{kind: kindPurged, shard: s, offset: 8},
 		{kind: kindDrop, shard: s},
 		{kind: kindMarker, shard: s, marker: Marker{Epoch: 9, LastEpoch: -1, End: 1 << 40}},
+		{kind: kindRedo, redo: Redo{Laps: 1<<63 + 1, Kept: 5}},
+		{kind: kindGeneration, shard: s, generation: 1 << 40},
 		{kind: kindClean},
 		{kind: kindOpened},
 		{kind: kindSynced, synced: 4711},
