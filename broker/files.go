@@ -33,9 +33,7 @@ type Files struct {
 
 func (f *Files) topicDir(id ids.TopicID) string { return path.Join(f.dir, id.String()) }
 
-func (f *Files) shardDir(id ids.ShardID) string {
-	return path.Join(f.topicDir(id.Topic), id.DirName())
-}
+func (f *Files) shardDir(id ids.ShardID) string { return log.ShardDir(f.dir, id) }
 
 // LogDir returns the directory that holds this node's shards.
 func (f *Files) LogDir() string { return f.dir }
@@ -107,6 +105,16 @@ func (f *Files) handleOrphan(img *metadata.Image, id ids.TopicID) {
 	f.orphans.Inc()
 	f.unknown.Store(id, nil)
 	f.logger.Warn("keeping files of unknown topic", zap.Stringer("topic_id", id))
+}
+
+// finishDeletions removes the journal entries that a crash has left after the files of their topic. The redo log would
+// take such a log for a missing one, and keep its records.
+func (f *Files) finishDeletions(img *metadata.Image) {
+	for _, id := range f.shared.Journal.Topics() {
+		if img.TopicByID(id) == nil && img.WasDeleted(id) {
+			f.removeTopic(id)
+		}
+	}
 }
 
 // UnknownTopics returns the topics whose files were found at startup, although the metadata has never heard of them.

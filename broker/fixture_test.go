@@ -312,7 +312,6 @@ func newTestBroker(t testing.TB, meta *stubMetadata, fs vfs.FS, mode log.SyncMod
 		t.Fatal(err)
 	}
 	syncer := log.NewSyncer(mode, time.Hour, 1)
-	syncer.Start()
 	tb := &testBroker{meta: meta, reg: prometheus.NewRegistry(), pool: buf.NewPool(1 << 20)}
 	opts := Options{
 		Metadata: meta, Self: self, Dir: "data/shards", CommitOnSync: mode == log.SyncOnCommit, Registerer: tb.reg,
@@ -321,6 +320,7 @@ func newTestBroker(t testing.TB, meta *stubMetadata, fs vfs.FS, mode log.SyncMod
 	for _, c := range change {
 		c(&opts)
 	}
+	syncer.Start()
 	if tb.b, err = New(opts); err != nil {
 		t.Fatal(err)
 	}

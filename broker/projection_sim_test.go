@@ -139,6 +139,10 @@ func newProjectionSim(c *testCluster, seed uint64, counts map[string]int) *proje
 	s.hosts = map[ids.BrokerID]*simHost{1: {testCluster: c}, 2: {testCluster: c}, 3: {testCluster: c}}
 	c.configureBroker = func(o *Options) {
 		o.Metadata, o.Logger, o.Shared.SyncTransactions = s.hosts[o.Self], zap.NewNop(), c.mode == log.SyncPeriodic
+		// Small files give many laps.
+		redo, err := log.OpenRedo(log.RedoOptions{FS: o.Shared.FS, Journal: o.Shared.Journal, Dir: o.Dir, MaxBytes: 256 << 10})
+		c.must(err)
+		o.Shared.Syncer.UseRedo(redo, func() bool { return true })
 	}
 	c.configurePeers = func(from ids.BrokerID, o *peer.Options) {
 		dial := o.DialContext

@@ -43,6 +43,7 @@ type logCheckpoints struct {
 type pendingCheckpoint struct {
 	segment       *segment
 	end           ids.Offset
+	size          int64 // of the segment at end
 	backlog       int64 // the part that it covers
 	data          []byte
 	storedEntries bool // the entries file has changed
@@ -101,9 +102,16 @@ func (c *logCheckpoints) prepare() *pendingCheckpoint {
 	return c.capture()
 }
 
-// syncRecords makes the records of p durable. It returns p, or nil if p is nil or the sync fails.
+// syncRecords syncs the records of p. It returns p, or nil if p is nil or the sync fails.
 func (c *logCheckpoints) syncRecords(p *pendingCheckpoint) *pendingCheckpoint {
-	if p != nil && c.l.Bounds().DurableEnd < p.end && c.l.Sync() != nil {
+	if p == nil {
+		return nil
+	}
+	c.l.mu.Lock()
+	// Recovery does not read the records before a checkpoint, so they must not depend on the redo log.
+	synced := p.segment.synced >= p.size && c.l.Bounds().DurableEnd >= p.end
+	c.l.mu.Unlock()
+	if !synced && c.l.forceSync() != nil {
 		return nil
 	}
 	return p
@@ -132,7 +140,7 @@ func (c *logCheckpoints) capture() *pendingCheckpoint {
 	head, entries := indexHeaderOf(s, x, l.view.Load().epochs), x.entries.Load()
 	unstored := entries.view()[x.stored-entries.omitted:]
 	ended, snapshot := slices.Clone(l.producers.ended), l.producers.snapshot(head.end)
-	p := &pendingCheckpoint{segment: s, end: head.end, backlog: c.backlog}
+	p := &pendingCheckpoint{segment: s, end: head.end, size: head.fileBytes, backlog: c.backlog}
 	l.mu.Unlock()
 
 	// A small log needs no entries file.

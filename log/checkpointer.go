@@ -118,6 +118,7 @@ func (c *checkpointer) runRound() (ok bool) {
 	c.syncer.inParallel(len(logs), func(i int) { pending[i] = logs[i].checkpoints.prepare() })
 	if len(logs) >= syncfsThreshold {
 		c.syncer.syncTogether(logs)
+		c.syncer.redo.syncLogs(logs)
 	}
 	c.syncer.inParallel(len(logs), func(i int) { pending[i] = logs[i].checkpoints.syncRecords(pending[i]) })
 	// Recovery ignores a checkpoint beyond the stored mark, and each write replaces a checkpoint that it could use.

@@ -14,7 +14,7 @@ import (
 func openMany(t *testing.T, e *env, n int) (logs []*Log) {
 	for i := range n {
 		l, err := Open(Options{
-			Shared: e.shared, Dir: fmt.Sprint("data/shards/topic/", i), Config: e.config,
+			Shared: e.shared, Dir: fmt.Sprint(testTopicDir+"/", i), Config: e.config,
 			Shard: ids.ShardID{Topic: testShard.Topic, Partition: int32(i)},
 		})
 		if err != nil {

@@ -27,7 +27,8 @@ func TestConcurrentReadsAndMaintenance(t *testing.T) {
 		e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) {
 			c.SegmentBytes, c.RetentionBytes, c.Compact, c.Delete = 3000, 12000, compact, !compact
 		}), func(e *env) { e.shared.Syncer = NewSyncer(SyncPeriodic, time.Millisecond, 2) },
-			withShared(func(s *Shared) { s.Tail = NewTailCache(nil, 5000, s.Pool, nil) }), withConstantEviction)
+			withShared(func(s *Shared) { s.Tail = NewTailCache(nil, 5000, s.Pool, nil) }), withConstantEviction,
+			withRounds(40<<10))
 		e.shared.Syncer.Start()
 		l := e.open()
 		var done atomic.Bool

@@ -22,8 +22,11 @@ type crashPoint struct {
 // appended records must survive a process kill. It also crashes during recovery.
 func TestCrashAfterEveryCall(t *testing.T) {
 	testutil.SlowWithRace(t)
-	for _, mode := range []SyncMode{SyncNone, SyncPeriodic, SyncOnCommit} {
-		t.Run(mode.String(), func(t *testing.T) {
+	for _, w := range workloads {
+		t.Run(w.name, func(t *testing.T) {
+			if w.mode == SyncNone || w.name == "rounds" {
+				testutil.Slow(t) // the others make nearly the same calls
+			}
 			disk := vfstest.NewMem()
 			m := newModel()
 			var points []crashPoint
@@ -38,7 +41,7 @@ func TestCrashAfterEveryCall(t *testing.T) {
 					})
 				}
 			})
-			if err := runWorkload(t, disk, m, mode); err != nil {
+			if err := w.run(t, disk, m); err != nil {
 				t.Fatal(err)
 			}
 			disk.SetHook(nil)
@@ -46,7 +49,7 @@ func TestCrashAfterEveryCall(t *testing.T) {
 				t.Fatalf("only %d crash points", len(points))
 			}
 			for i := range points {
-				if err := recoverFrom(t, &points[i], mode, i%7 == 0); err != nil {
+				if err := recoverFrom(t, &points[i], &w, i%7 == 0); err != nil {
 					t.Fatalf("crash point %d, after %v %s at %d, minimum end %d: %v",
 						i, points[i].op.Kind, points[i].op.Path, points[i].op.Off, points[i].minEnd, err)
 				}
@@ -57,14 +60,14 @@ func TestCrashAfterEveryCall(t *testing.T) {
 
 // recoverFrom recovers the log at a crash point, checks it, appends, and then crashes and checks again. If again is
 // true, it also crashes during recovery.
-func recoverFrom(t *testing.T, at *crashPoint, mode SyncMode, again bool) error {
+func recoverFrom(t *testing.T, at *crashPoint, w *workload, again bool) error {
 	t.Helper()
 	if again {
-		if err := interruptRecovery(t, at, mode); err != nil {
+		if err := interruptRecovery(t, at, w); err != nil {
 			return err
 		}
 	}
-	e, err := tryEnv(t, at.disk, withMode(mode))
+	e, err := tryEnv(t, at.disk, w.options()...)
 	if err != nil {
 		return fmt.Errorf("journal: %w", err)
 	}
@@ -99,7 +102,7 @@ func recoverFrom(t *testing.T, at *crashPoint, mode SyncMode, again bool) error 
 		return err
 	}
 	crashed := at.disk.CrashImage(rand.New(rand.NewPCG(2, uint64(b.End))))
-	l, err = newEnv(t, crashed, withMode(mode)).tryOpen()
+	l, err = newEnv(t, crashed, w.options()...).tryOpen()
 	if err != nil {
 		return fmt.Errorf("after an append and another crash: %w", err)
 	}
@@ -107,7 +110,7 @@ func recoverFrom(t *testing.T, at *crashPoint, mode SyncMode, again bool) error 
 }
 
 // interruptRecovery crashes after each disk change made by recovery and checks that the next recovery succeeds.
-func interruptRecovery(t *testing.T, at *crashPoint, mode SyncMode) error {
+func interruptRecovery(t *testing.T, at *crashPoint, w *workload) error {
 	t.Helper()
 	work := at.disk.ProcessKillImage()
 	var inner []*vfstest.Mem
@@ -116,16 +119,17 @@ func interruptRecovery(t *testing.T, at *crashPoint, mode SyncMode) error {
 		seed++
 		inner = append(inner, work.ProcessKillImage(), work.CrashImage(rand.New(rand.NewPCG(3, seed))))
 	})
-	e, err := tryEnv(t, work, withMode(mode))
+	e, err := tryEnv(t, work, w.options()...)
 	if err != nil {
 		return fmt.Errorf("journal: %w", err)
 	}
 	if _, err = e.tryOpen(); err != nil {
 		return err
 	}
+	e.runRedo(false) // the release that follows a replay
 	work.SetHook(nil)
 	for i, disk := range inner {
-		e, err := tryEnv(t, disk, withMode(mode))
+		e, err := tryEnv(t, disk, w.options()...)
 		if err != nil {
 			return fmt.Errorf("journal after an interrupted recovery: %w", err)
 		}

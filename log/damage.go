@@ -60,6 +60,9 @@ func SetAside(opts Options) error {
 	if HasSetAside(opts) {
 		return nil
 	}
+	if err := syncBeforeRename(opts); err != nil {
+		return err
+	}
 	err := opts.Shared.FS.Rename(opts.Dir, opts.Dir+discardedSuffix)
 	if err == nil {
 		// The drop erases the journal entry. Without this file, a reader only has to be more cautious.
@@ -102,6 +105,9 @@ type Extent struct {
 
 // ReadExtent scans the last segment that has a valid batch. ok is false if the extent is unknown.
 func ReadExtent(opts Options) (x Extent, ok bool) {
+	if opts.Shared.Syncer.redo.syncLog(opts.Shard) != nil {
+		return Extent{Epoch: ids.NoEpoch}, false // the redo log has records that the segments lack
+	}
 	r := newRecovery(detached(opts).recoveryInput())
 	err := r.listFiles()
 	x.Epoch, x.Synced = ids.NoEpoch, r.entry.Mark

@@ -64,7 +64,7 @@ func TestSharedParentDirectoriesAreSyncedOnce(t *testing.T) {
 	})
 	var logs []*Log
 	for i := range int32(10) {
-		l := e.openAt(fmt.Sprint("data/shards/topic/", i), i)
+		l := e.openAt(fmt.Sprint(testTopicDir+"/", i), i)
 		mustAppend(t, l, batchSpec{})
 		logs = append(logs, l)
 	}
@@ -73,13 +73,13 @@ func TestSharedParentDirectoriesAreSyncedOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, dir := range []string{"data/shards/topic", "data/shards", "data"} {
+	for _, dir := range []string{testTopicDir, "data/shards", "data"} {
 		if dirs[dir] != 1 {
 			t.Errorf("%s was synced %d times", dir, dirs[dir])
 		}
 	}
 	for i := range logs {
-		if dir := fmt.Sprint("data/shards/topic/", i); dirs[dir] != 1 {
+		if dir := fmt.Sprint(testTopicDir+"/", i); dirs[dir] != 1 {
 			t.Errorf("%s was synced %d times", dir, dirs[dir])
 		}
 	}

@@ -9,8 +9,9 @@
 //
 //   - A segment is rolled when it stops being the active segment. It is sealed once it has been synced and its index
 //     and producer snapshot have been written.
-//   - The durable end is the offset after the last synced record. The durable mark is a copy of it in the
-//     node's journal, like Kafka's recovery point.
+//   - A record is durable once it has been synced, in its segment or in the redo log; see Redo. The durable end is the
+//     offset after the last such record. The durable mark is a copy of it in the node's journal, like Kafka's recovery
+//     point.
 //   - A checkpoint holds the index and producer state for a synced prefix of the active segment, so that recovery need
 //     not read that prefix. The backlog is the part of the segment after it.
 //   - The floor is the offset that retention and compaction must not pass. The replica sets it to the high watermark.
@@ -26,7 +27,9 @@
 //   - A batch never spans segments, and readers see it only after it is completely written.
 //   - A failed write is rolled back before Append returns. If the rollback fails, the log fails.
 //   - Any failed sync fails the log: nothing is appended or synced until it is reopened.
-//   - The durable mark is recorded only after all segments up to it, and their directory entries, are synced.
+//   - The durable mark is recorded only after all segments up to it are durable, and their directory entries synced.
+//   - An entry of the redo log stays live until its bytes are synced in their segment, or its log is dropped.
+//   - The bytes that a live entry covers change only after it has been cancelled in the journal.
 //   - Recovery truncates only at or after the durable mark. Without a mark it truncates only a recognizable torn
 //     write.
 //   - Recovery uses a checkpoint only if the batches after it lead to the durable mark's prefix checksum.
@@ -47,9 +50,11 @@
 //     compaction pass; preemptCompaction interrupts the pass.
 //   - syncState.running admits one sync at a time. TruncateTo and Reset hold it to exclude syncs.
 //   - logCheckpoints.mu serializes access to the checkpoint and entries files. It is held across I/O.
+//   - Redo.releaseMu serializes releases. It is held across I/O, and while a log is told of a failed sync.
 //   - Log.mu guards the log's state. It is held across page cache writes and segment creation, but never across a
 //     sync, read or callback. The exception is one directory sync if a new log rolls before its first sync.
 //   - FileCache.openMu is held while a file is opened.
 //   - The leaf locks are never held together: syncState.mu, Syncer.mu, TailCache.mu, FileCache.mu, dirSyncCache.mu,
-//     checkpointer.mu, Reclaimer.mu, index.mu and the journal's mutex. indexCache.mu precedes only index.mu.
+//     checkpointer.mu, Reclaimer.mu, Redo.mu, segment.syncMu, index.mu and the journal's mutex. indexCache.mu precedes
+//     only index.mu.
 package log

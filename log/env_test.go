@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"math/rand/v2"
 	"os"
 	"path"
 	"strings"
@@ -31,6 +32,10 @@ type env struct {
 	now     time.Time
 	// durable records the calls to OnDurable.
 	durable []durableReport
+	// rounds enables the redo log. It is replayed in any case if the journal names it.
+	rounds      bool
+	redoOptions RedoOptions
+	redo        *Redo
 }
 
 // durableReport holds the arguments of one OnDurable call.
@@ -48,14 +53,32 @@ func withMode(mode SyncMode) envOption {
 
 func withConfig(change func(*Config)) envOption { return func(e *env) { change(&e.config) } }
 
+// withRounds enables the redo log, with files of maxBytes in all, or of the default size for 0.
+func withRounds(maxBytes int64) envOption {
+	return func(e *env) { e.rounds, e.redoOptions.MaxBytes = true, maxBytes }
+}
+
+// withSyncfs makes the redo log treat any number of logs as many.
+func withSyncfs(e *env) { e.redoOptions.syncfsThreshold = 1 }
+
+// withRandomRedo selects the settings of a simulation's redo log. The previous process may have had others.
+func withRandomRedo(rnd *rand.Rand) envOption {
+	return func(e *env) {
+		e.rounds, e.redoOptions.MaxBytes = rnd.IntN(8) > 0, []int64{24 << 10, 40 << 10, 200 << 10}[rnd.IntN(3)]
+		e.redoOptions.syncfsThreshold = rnd.IntN(2)
+	}
+}
+
 func withShared(change func(*Shared)) envOption { return func(e *env) { change(e.shared) } }
 
 // testMetrics is shared by all tests, because creating metrics is slow.
 var testMetrics = NewMetrics(nil)
 
 const (
-	testData = "data"
-	testDir  = "data/shards/topic/0"
+	testData     = "data"
+	testShards   = testData + "/shards"
+	testTopicDir = testShards + "/01020300-0000-0000-0000-000000000000"
+	testDir      = testTopicDir + "/0"
 )
 
 var testShard = ids.ShardID{Topic: ids.TopicID{1, 2, 3}, Partition: 0}
@@ -93,7 +116,22 @@ func tryEnv(t testing.TB, fsys vfs.FS, setups ...envOption) (*env, error) {
 	for _, s := range setups {
 		s(e)
 	}
+	if _, used := j.Redo(); !used && !e.rounds {
+		return e, nil
+	}
+	e.redoOptions.FS, e.redoOptions.Journal, e.redoOptions.Dir, e.redoOptions.Workers = fsys, j, testShards, 1
+	if e.redo, err = OpenRedo(e.redoOptions); err != nil {
+		return nil, err
+	}
+	e.shared.Syncer.UseRedo(e.redo, func() bool { return e.rounds })
 	return e, nil
+}
+
+// runRedo does the pending background work of the redo log. If endLap is set, it also ends and releases the lap.
+func (e *env) runRedo(endLap bool) {
+	if e.redo != nil {
+		e.redo.runQueued(endLap)
+	}
 }
 
 func (e *env) tryOpen() (*Log, error) {

@@ -15,10 +15,29 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// runWorkload opens a log and runs exerciseLog on it, twice. It tolerates injected I/O errors and returns an error
-// only if the log disagrees with the model.
-func runWorkload(t testing.TB, fs vfs.FS, m *model, mode SyncMode) error {
-	setups := []envOption{withMode(mode), withConfig(func(c *Config) { c.SegmentBytes, c.RetentionBytes = 700, 1500 })}
+// workload is a series of operations, for the tests that crash after each call or fail each.
+type workload struct {
+	name     string
+	mode     SyncMode
+	exercise func(t testing.TB, e *env, l *Log, m *model) error
+	setups   []envOption
+}
+
+var workloads = []workload{
+	{name: "none", mode: SyncNone, exercise: exerciseLog},
+	{name: "periodic", mode: SyncPeriodic, exercise: exerciseLog},
+	{name: "on_commit", mode: SyncOnCommit, exercise: exerciseLog},
+	{name: "rounds", mode: SyncOnCommit, exercise: exerciseRedo, setups: []envOption{withRounds(32 << 10)}},
+	{name: "rounds and syncfs", mode: SyncPeriodic, exercise: exerciseRedo, setups: []envOption{withRounds(32 << 10), withSyncfs}},
+}
+
+// options returns the options with which the workload's node starts.
+func (w *workload) options() []envOption { return append([]envOption{withMode(w.mode)}, w.setups...) }
+
+// run opens a log and exercises it, twice. It tolerates injected I/O errors and returns an error only if the log
+// disagrees with the model.
+func (w *workload) run(t testing.TB, fs vfs.FS, m *model) error {
+	setups := append(w.options(), withConfig(func(c *Config) { c.SegmentBytes, c.RetentionBytes = 700, 1500 }))
 	for run := range 2 {
 		e, _ := tryEnv(t, fs, setups...)
 		if e == nil {
@@ -38,7 +57,7 @@ func runWorkload(t testing.TB, fs vfs.FS, m *model, mode SyncMode) error {
 			m.applyTruncation(l.Bounds().End) // recovery resolved any failed truncation
 			m.end = l.Bounds().End
 		}
-		if err := exerciseLog(t, e, l, m); err != nil {
+		if err := w.exercise(t, e, l, m); err != nil {
 			return fmt.Errorf("run %d: %w", run, err)
 		}
 		if err := e.journal.Close(); err != nil && !isInjected(err) {
@@ -106,14 +125,49 @@ func exerciseLog(t testing.TB, e *env, l *Log, m *model) error {
 	return nil
 }
 
+// exerciseRedo runs rounds, releases, a truncation and a roll. It ends as a crash would the first time, so that the next
+// start replays the redo log, and with a clean stop the second time.
+func exerciseRedo(t testing.TB, e *env, l *Log, m *model) error {
+	isRestart := m.end > 0
+	for _, step := range "cccccrcctcclcccccrccllccc" {
+		e.runRedo(step == 'l')
+		switch n := len(m.batches); step {
+		case 'c', 'r':
+			if m.pendingTruncation >= 0 {
+				continue
+			}
+			if err := m.append(l, batchSpec{value: fmt.Sprint(len(e.durable), "."), epoch: max(0, l.Bounds().Epoch)}.input(t)); err != nil {
+				return err
+			}
+			if step == 'r' {
+				l.RequestSync()
+				e.shared.Syncer.RunQueued()
+			}
+			m.sync(l)
+		case 't':
+			if n > 2 {
+				m.truncate(l, m.batches[n-2].base)
+			}
+		}
+	}
+	if isRestart {
+		_ = e.shared.Syncer.StopRounds() // the test checks the files instead
+	}
+	if err := l.Close(isRestart); err == nil && isRestart {
+		m.synced = m.end
+	}
+	e.redo.Close()
+	return nil
+}
+
 // TestEveryIOFaultOnce fails each file system call in turn, with transient, permanent and disk-full errors. Every
 // accepted append must survive a process restart.
 func TestEveryIOFaultOnce(t *testing.T) {
 	testutil.Slow(t)
-	for _, mode := range []SyncMode{SyncNone, SyncPeriodic, SyncOnCommit} {
-		t.Run(mode.String(), func(t *testing.T) {
+	for _, w := range workloads {
+		t.Run(w.name, func(t *testing.T) {
 			probe := vfstest.NewFault(vfstest.NewMem())
-			if err := runWorkload(t, probe, newModel(), mode); err != nil {
+			if err := w.run(t, probe, newModel()); err != nil {
 				t.Fatal(err)
 			}
 			calls := probe.Calls()
@@ -121,7 +175,7 @@ func TestEveryIOFaultOnce(t *testing.T) {
 				t.Fatalf("the workload made only %d calls", calls)
 			}
 			rules := []vfstest.Rule{{Err: syscall.EIO}}
-			if mode == SyncPeriodic { // these faults behave the same in every mode
+			if w.mode == SyncPeriodic { // these faults behave the same in every mode
 				rules = append(rules, vfstest.Rule{
 					Err: syscall.ENOSPC, ShortWrite: true, Match: needsDiskSpace,
 				}, vfstest.Rule{Err: syscall.EIO, Sticky: true})
@@ -129,7 +183,7 @@ func TestEveryIOFaultOnce(t *testing.T) {
 			for _, rule := range rules {
 				for n := int64(1); n <= calls; n++ {
 					rule.Nth = n
-					if !failOnce(t, mode, rule) {
+					if !failOnce(t, &w, rule) {
 						break
 					}
 				}
@@ -149,12 +203,12 @@ func needsDiskSpace(op vfstest.Op) bool {
 }
 
 // failOnce runs the workload with one fault injection rule and checks recovery. It reports whether the rule fired.
-func failOnce(t *testing.T, mode SyncMode, rule vfstest.Rule) bool {
+func failOnce(t *testing.T, w *workload, rule vfstest.Rule) bool {
 	t.Helper()
 	mem := vfstest.NewMem()
 	faulty := vfstest.NewFault(mem, rule)
 	m := newModel()
-	err := runWorkload(t, faulty, m, mode)
+	err := w.run(t, faulty, m)
 	where := func() string {
 		return fmt.Sprintf("call %d (%v), %v, sticky %v", rule.Nth, faulty.Fired(), rule.Err, rule.Sticky)
 	}
@@ -163,6 +217,15 @@ func failOnce(t *testing.T, mode SyncMode, rule vfstest.Rule) bool {
 	}
 	if len(faulty.Fired()) == 0 {
 		return false
+	}
+	for seed := range uint64(2) {
+		l, err := newEnv(t, mem.CrashImage(rand.New(rand.NewPCG(seed, uint64(rule.Nth))))).tryOpen()
+		if err == nil {
+			err = m.check(l, m.synced)
+		}
+		if err != nil {
+			t.Fatalf("%s: after a power failure: %v", where(), err)
+		}
 	}
 	e := newEnv(t, mem.ProcessKillImage())
 	l := e.open()

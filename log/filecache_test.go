@@ -50,7 +50,7 @@ func TestFileCacheLimitsOpenFiles(t *testing.T) {
 	e := newEnv(t, fs, withMode(SyncNone), withShared(func(s *Shared) { s.Files = NewFileCache(limit, nil) }))
 	var all []*Log
 	for i := range int32(logs) {
-		all = append(all, e.openAt(fmt.Sprint("data/shards/topic/", i), i))
+		all = append(all, e.openAt(fmt.Sprint(testTopicDir+"/", i), i))
 	}
 	for round := range 3 {
 		for _, l := range all {
@@ -85,7 +85,7 @@ func TestPinnedFiles(t *testing.T) {
 	var all []*Log
 	pinned := 0
 	for i := range int32(3 * minMaxFiles) {
-		l := e.openAt(fmt.Sprint("data/shards/topic/", i), i)
+		l := e.openAt(fmt.Sprint(testTopicDir+"/", i), i)
 		all = append(all, l)
 		mustAppend(t, l, batchSpec{})
 		if l.pinned != nil {
@@ -177,7 +177,7 @@ func TestEMFILEDoesNotFailLog(t *testing.T) {
 	l := e.open()
 	want := appendMany(t, l, 3)
 	for i := range int32(4 * minMaxFiles) { // evict l's file
-		mustAppend(t, e.openAt(fmt.Sprint("data/shards/topic/", i+1), i+1), batchSpec{})
+		mustAppend(t, e.openAt(fmt.Sprint(testTopicDir+"/", i+1), i+1), batchSpec{})
 	}
 	disk.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpOpen }, Err: syscall.EMFILE})
 	if _, err := l.Append(batchSpec{}.input(t)); errcode.Of(err) != errcode.Overloaded {
@@ -199,7 +199,7 @@ func TestEMFILEDoesNotFailLog(t *testing.T) {
 func TestOpenFilesFallsWhenLogsClose(t *testing.T) {
 	metrics := NewMetrics(nil)
 	e := newEnv(t, vfstest.NewMem(), withShared(func(s *Shared) { s.Files = NewFileCache(0, metrics) }))
-	l := e.openAt("data/shards/topic/0", 0)
+	l := e.openAt(testTopicDir+"/0", 0)
 	mustAppend(t, l, batchSpec{})
 	want := func(files int) {
 		t.Helper()

@@ -87,7 +87,7 @@ func TestFormats(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		name = filepath.ToSlash(name)
+		name = strings.Replace(filepath.ToSlash(name), "data/shards/topic", testTopicDir, 1)
 		b, err := os.ReadFile(file)
 		if err != nil {
 			return err

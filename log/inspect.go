@@ -11,6 +11,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/log/redo"
 )
 
 // Verdict is the result of inspecting a log or journal: how recovery would treat it at startup.
@@ -51,6 +52,8 @@ type InspectOptions struct {
 	ReportMissing bool
 	// IgnoreJournal inspects the logs as if the journal had been lost.
 	IgnoreJournal bool
+	// Copied is as in RedoOptions.
+	Copied bool
 	// Workers is the number of logs or segments read concurrently. Default GOMAXPROCS.
 	Workers int
 }
@@ -93,7 +96,8 @@ type ShardReport struct {
 	// ProducerIDs lists the idempotent producers, if the log can be opened.
 	ProducerIDs []int64
 
-	entry journal.Entry
+	entry    journal.Entry
+	replayed map[string][]redo.Entry // by segment file
 }
 
 // Report is the result of inspecting a data directory.
@@ -113,9 +117,9 @@ func (r *Report) Verdict() Verdict {
 	return v
 }
 
-// Inspect performs a read-only dry run of recovery on the logs in dataDir. Corruption is described in the report; an
-// error means that the files could not be read. If progress is not nil, it is called after each log, never
-// concurrently.
+// Inspect performs a read-only dry run of recovery on the logs in dataDir, with the entries of the redo log laid over
+// their segments; see also CheckRedo. Corruption is described in the report; an error means that the files could not be
+// read. If progress is not nil, it is called after each log, never concurrently.
 func Inspect(
 	fsys vfs.FS, dataDir string, opts InspectOptions, progress func(done, total int, shard *ShardReport),
 ) (*Report, error) {
@@ -145,8 +149,14 @@ func Inspect(
 		return nil, err
 	}
 	shards = addMissingShards(shards, view, path.Join(dataDir, "shards"), opts)
+	contents, err := redo.Load(fsys, path.Join(dataDir, "shards"), redo.IDs(recordedRedo(view)))
+	if err != nil {
+		return nil, err
+	}
 	report.Shards = make([]ShardReport, len(shards))
-	in := &inspection{fs: fsys, view: view, opts: opts, report: report, progress: progress, shards: shards}
+	in := &inspection{
+		fs: fsys, view: view, entries: contents.Logs, opts: opts, report: report, progress: progress, shards: shards,
+	}
 	return report, in.run()
 }
 

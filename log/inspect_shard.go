@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/log/redo"
 )
 
 // inspection is the worker pool for one Inspect call. Each log is a task and may add a task per segment, so even a
@@ -20,6 +21,7 @@ import (
 type inspection struct {
 	fs       vfs.FS
 	view     *journal.View // nil when the journal is damaged
+	entries  map[ids.ShardID][]redo.Entry
 	opts     InspectOptions
 	report   *Report
 	progress func(done, total int, inspectShard *ShardReport)
@@ -125,10 +127,18 @@ func (in *inspection) inspectShard(i int) error {
 	if in.view != nil {
 		input.entry = in.view.Get(s.shard)
 	}
-	input.ignoreCheckpoints = in.opts.VerifyAll
+	cautious := needsCaution(recordedRedo(in.view), in.opts.Copied)
+	p := replayer{fs: in.fs, dir: s.dir, entry: input.entry, cautious: cautious}
+	replayed, _, err := p.plan(in.entries[s.shard])
+	if err != nil && !isMediaError(err) && !errors.Is(err, errSegmentMissing) { // recovery reports those itself
+		return fmt.Errorf("%s: %w", s.dir, err)
+	}
+	input.fs, input.ignoreCheckpoints = redo.Overlay(in.fs, replayed), in.opts.VerifyAll
 	x := &shardInspection{recovery: newRecovery(input)}
 	r := &x.report
-	*r = ShardReport{Shard: s.shard, Dir: s.dir, Mark: ids.NoOffset, Epoch: ids.NoEpoch, entry: input.entry}
+	*r = ShardReport{
+		Shard: s.shard, Dir: s.dir, Mark: ids.NoOffset, Epoch: ids.NoEpoch, entry: input.entry, replayed: replayed,
+	}
 	if input.entry.MarkKnown {
 		r.Mark = input.entry.Mark
 	}

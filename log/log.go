@@ -40,7 +40,7 @@ type Bounds struct {
 	Start ids.Offset
 	// End is the log end offset: the offset of the next record to be appended.
 	End ids.Offset
-	// DurableEnd is one past the last record known to be synced.
+	// DurableEnd is one past the last record known to be synced, in its segment or in the redo log.
 	DurableEnd ids.Offset
 	// SyncEnd is the end of the last batch that counts as stored only once it is synced; see Shared.SyncTransactions.
 	SyncEnd ids.Offset
@@ -150,6 +150,9 @@ func Open(opts Options) (*Log, error) {
 	l.view.Store(&view{})
 	l.permit.Store(&Permit{})
 	l.purgeFloor.Store(int64(NoPurgeFloor))
+	if err := s.Syncer.redo.prepareOpen(l); err != nil {
+		return nil, errcode.Newf(errcode.StorageFailed, "log %s: %w", l.name, err)
+	}
 	if err := l.finishDrop(); err != nil {
 		return nil, errcode.Newf(errcode.StorageFailed, "log %s: %w", l.name, err)
 	}
@@ -286,6 +289,9 @@ func (l *Log) Close(clean bool) error {
 		if errors.Is(err, ErrClosed) {
 			return nil
 		}
+		if err == nil && l.shared.Syncer.redo.isHeld(l.shard) {
+			err = l.forceSync()
+		}
 		// An unsealed segment is safe, because the next Open rebuilds its index.
 		if sealErr := l.sealPending(); !vfs.IsExhausted(sealErr) || errors.Is(sealErr, ErrFailed) {
 			err = errors.Join(err, sealErr)
@@ -344,5 +350,6 @@ func (l *Log) Delete() error {
 	l.shutdown()
 	l.preemptCompaction() // a running compaction could recreate files
 	defer l.maintenanceMu.Unlock()
+	l.shared.Syncer.redo.forget(l.shard)
 	return RemoveDir(l.shared.FS, l.dir)
 }

@@ -49,7 +49,7 @@ func TestIdleLogMemory(t *testing.T) {
 	e := newEnv(t, vfstest.NewMem(), withMode(SyncNone), withShared(func(s *Shared) { s.Files = NewFileCache(100, nil) }))
 	dirs := make([]string, logs)
 	for i := range dirs {
-		dirs[i] = fmt.Sprint("data/shards/topic/", i)
+		dirs[i] = fmt.Sprint(testTopicDir+"/", i)
 		l := e.openAt(dirs[i], int32(i))
 		for s := range int32(3) {
 			mustAppend(t, l, batchSpec{size: 100, producer: &recordbatch.Producer{ID: 1, BaseSequence: s}})

@@ -12,6 +12,12 @@ type Metrics struct {
 	SyncBatchAppends    prometheus.Histogram
 	UnsyncedBytes       prometheus.Gauge
 	SyncFailures        prometheus.Counter
+	DirectSyncs         prometheus.Counter
+	RedoRounds          prometheus.Counter
+	RedoBytes           prometheus.Counter
+	RedoReleases        prometheus.Counter
+	RedoFailures        prometheus.Counter
+	RedoReplayed        prometheus.Counter
 	Full                prometheus.Counter
 	RecoveryTruncated   prometheus.Counter
 	ProducersRebuilt    prometheus.Counter
@@ -63,6 +69,16 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			"Bytes written but not yet synced, which a power failure could lose."),
 		SyncFailures: counter("felix_storage_sync_failures_total",
 			"Failed syncs. A failed sync stops the affected log."),
+		DirectSyncs: counter("felix_log_direct_syncs_total", "Syncs of a single log's own files."),
+		RedoRounds: counter("felix_log_redo_rounds_total",
+			"Syncs of the redo log. Each makes small appends to any number of logs durable."),
+		RedoBytes: counter("felix_log_redo_bytes_total", "Bytes that rounds have written to the redo log."),
+		RedoReleases: counter("felix_log_redo_releases_total",
+			"Times that half of the redo log became free again, because its segments had been synced."),
+		RedoFailures: counter("felix_log_redo_failures_total",
+			"Failures of the redo log. For 30 seconds after each, every log is synced by itself."),
+		RedoReplayed: counter("felix_log_redo_replayed_bytes_total",
+			"Bytes that the start has copied from the redo log to segments."),
 		Full: counter("felix_storage_full_total", "Writes rejected because the disk was full."),
 		RecoveryTruncated: counter("felix_storage_recovery_truncated_bytes",
 			"Bytes of incomplete writes truncated during recovery."),

@@ -102,6 +102,10 @@ func (s *Shared) Init() error {
 			s.initErr = errors.New("log: Shared needs FS, Pool, Syncer and Journal")
 			return
 		}
+		if files, _ := s.Journal.Redo(); s.Syncer.redo == nil && files != (journal.Redo{}) {
+			s.initErr = errors.New("log: the redo log has not been replayed")
+			return
+		}
 		if s.Metrics == nil {
 			s.Metrics = NewMetrics(nil)
 		}

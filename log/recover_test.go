@@ -200,16 +200,12 @@ func inspect(t testing.TB, disk *vfstest.Mem, opts InspectOptions) *inspectResul
 		}
 	})
 	defer disk.SetHook(nil)
-	// Inspect would skip testDir, whose name is not a topic ID, so run the inspection directly.
-	view, err := journal.Load(disk, testData+"/journal")
+	opts.ReportMissing = true
+	report, err := Inspect(disk, testData, opts, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &inspectResult{Report: &Report{Shards: make([]ShardReport, 1)}}
-	in := &inspection{fs: disk, view: view, opts: opts, report: r.Report, shards: []shardDir{{testShard, testDir}}}
-	if err := in.run(); err != nil {
-		t.Fatal(err)
-	}
+	r := &inspectResult{Report: report}
 	for _, name := range segmentFiles(t, disk) {
 		r.size += int64(len(readFile(t, disk, name)))
 	}

@@ -3,6 +3,7 @@ package log
 import (
 	"errors"
 	"os"
+	"slices"
 
 	"go.uber.org/zap"
 
@@ -201,6 +202,11 @@ func (l *Log) repair(r *recoveredState) error {
 		// The previous process may have exited before it synced the compacted segment's name. A power loss could then
 		// undo that rename, but keep the removal of its inputs.
 		if err := l.shared.FS.SyncDir(l.dir); err != nil {
+			return err
+		}
+	}
+	if slices.ContainsFunc(r.actions, l.shared.Syncer.redo.cutsEntries) {
+		if err := cancelEntries(l.shared, l.shard); err != nil {
 			return err
 		}
 	}

@@ -156,6 +156,11 @@ func planClosedRepair(l *Log) (*SegmentRepair, error) {
 	if _, err := rec.run(); !errors.As(err, &d) {
 		return nil, err
 	}
+	// The new segment may have the old identity, but end earlier. That of an open log needs no cancellation: it has
+	// either exactly the old batches or a new identity.
+	if err := cancelEntries(l.shared, l.shard); err != nil {
+		return nil, err
+	}
 	i := slices.IndexFunc(rec.files, func(f segmentFile) bool { return rec.path(f.base, segmentSuffix) == d.File })
 	if d.followsGap {
 		i-- // the error names the segment after the lost offsets

@@ -117,7 +117,12 @@ func (l *Log) reset(st StartState, preserve bool) error {
 
 // Preserve renames the directory of a log with committed records that its shard has lost, and logs the new name. The
 // files are never read again, and are deleted only with their topic. The caller must drop the log next.
-func Preserve(opts Options) error { return detached(opts).preserve(opts.Dir) }
+func Preserve(opts Options) error {
+	if err := syncBeforeRename(opts); err != nil {
+		return err
+	}
+	return detached(opts).preserve(opts.Dir)
+}
 
 // PreserveSetAside is like Preserve for the result of SetAside, if it exists.
 func PreserveSetAside(opts Options) error { return detached(opts).preserve(opts.Dir + discardedSuffix) }
@@ -165,6 +170,7 @@ func (l *Log) Drop() error {
 	if err := l.shared.Journal.Drop(l.shard); err != nil {
 		return err
 	}
+	l.shared.Syncer.redo.forget(l.shard)
 	if err := l.removeAllFiles(); err != nil {
 		return err
 	}

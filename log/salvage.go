@@ -9,6 +9,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/log/redo"
 )
 
 // OffsetRange is the offsets from Start up to but excluding End.
@@ -30,6 +31,7 @@ type Salvage struct {
 	// ProducerIDs holds the IDs in the intact batches.
 	ProducerIDs map[int64]struct{}
 
+	fs         vfs.FS // without the overlay of r
 	r          *recovery
 	report     *ShardReport
 	segments   []*salvagedSegment
@@ -58,12 +60,14 @@ type batchRun struct {
 // PlanSalvage reads the log that report describes and plans its repair. It modifies nothing. report must come from
 // Inspect with VerifyAll. maxEpoch is the highest leader epoch that the shard can have had.
 func PlanSalvage(fsys vfs.FS, report *ShardReport, maxEpoch ids.LeaderEpoch) (*Salvage, error) {
-	r := newRecovery(recoveryInput{fs: fsys, dir: report.Dir, name: report.Shard.String(), entry: report.entry})
+	r := newRecovery(recoveryInput{
+		fs: redo.Overlay(fsys, report.replayed), dir: report.Dir, name: report.Shard.String(), entry: report.entry,
+	})
 	if err := r.listFiles(); err != nil {
 		return nil, err // includes an unknown format version, which is not damage
 	}
 	r.dropSuperseded()
-	s := &Salvage{r: r, report: report, End: r.entry.Start, ProducerIDs: map[int64]struct{}{}}
+	s := &Salvage{fs: fsys, r: r, report: report, End: r.entry.Start, ProducerIDs: map[int64]struct{}{}}
 	// The log certainly reached knownEnd: the journal or the name of a segment proves it. Clients may have seen those
 	// offsets, so the repaired log must not end earlier, even if their records are gone.
 	knownEnd := max(r.entry.Mark, r.entry.Start)

@@ -16,10 +16,12 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// Apply repairs the log, which must not be open. It calls preserve with the path of each segment file before
-// replacing it. Segments are replaced atomically, so an interrupted repair can be planned and applied again.
+// Apply repairs the log, which must not be open. ReleaseRedo must precede it. It calls preserve with the path of each
+// segment file before replacing it. Segments are replaced atomically, so an interrupted repair can be planned and
+// applied again.
 func (s *Salvage) Apply(j *journal.Journal, preserve func(file string) error) error {
 	r, shard := s.r, s.report.Shard
+	r.fs = s.fs
 	shared := &Shared{
 		FS: r.fs, Journal: j, Pool: buf.NewPool(0), Syncer: NewSyncer(SyncOnCommit, 0, 1),
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -133,6 +134,9 @@ type segment struct {
 	// idx is nil if the segment is sealed and its index is not cached.
 	idx atomic.Pointer[index]
 	h   fileHandle
+	// syncMu serializes the syncs of the file, because only one of them would see an error. syncErr is the first one.
+	syncMu  sync.Mutex
+	syncErr error
 
 	// rolled is set once the segment no longer accepts appends.
 	rolled atomic.Bool
@@ -146,6 +150,7 @@ type segment struct {
 	firstTimestamp int64 // max timestamp of the first batch, or noTimestamp
 	preallocated   int64 // bytes of the file that were preallocated
 	synced         int64 // bytes known to be synced
+	logged         int64 // end of the last range that a round has made durable
 	// unsyncedTruncate is true if the file may have been truncated since its last sync, so a crash could restore the
 	// removed bytes.
 	unsyncedTruncate bool
@@ -160,6 +165,26 @@ func (s *segment) releaseIndex() {
 
 // unsynced reports whether the file has changes that need a sync.
 func (s *segment) unsynced() bool { return s.synced < s.size.Load() || s.unsyncedTruncate }
+
+// durableBytes returns the length of the prefix that survives a power failure, if only through the redo log.
+func (s *segment) durableBytes() int64 { return max(s.synced, s.logged) }
+
+// syncFile syncs f, which is the file of s. After an error it always fails, because the kernel may have dropped pages.
+func (s *segment) syncFile(f vfs.File) error {
+	s.syncMu.Lock()
+	defer s.syncMu.Unlock()
+	if s.syncErr == nil {
+		s.syncErr = f.Datasync()
+	}
+	return s.syncErr
+}
+
+// syncError waits for a running syncFile, and returns the first error of any.
+func (s *segment) syncError() error {
+	s.syncMu.Lock()
+	defer s.syncMu.Unlock()
+	return s.syncErr
+}
 
 func (s *segment) setEnd(end ids.Offset) { s.end.Store(int64(end)) }
 

@@ -50,7 +50,7 @@ func TestSimCompacted(t *testing.T) {
 func (s *compactionSim) open() {
 	s.e = newEnv(s.t, s.disk, withConfig(enableCompaction),
 		withConfig(func(c *Config) { c.MinCleanableRatio = s.rnd.Float64() / 2 }),
-		func(e *env) { e.now = s.now })
+		func(e *env) { e.now = s.now }, withRandomRedo(s.rnd))
 	s.l = s.e.open()
 }
 
@@ -61,6 +61,7 @@ func (s *compactionSim) step() error {
 	case n < 60:
 		checkpointAndEvict(s.l)
 	case n < 70:
+		s.e.runRedo(s.rnd.IntN(4) == 0)
 		if end, err := s.l.SyncNow(); err == nil {
 			s.synced = int64(end)
 		}

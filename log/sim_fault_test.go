@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
@@ -49,7 +50,7 @@ func TestSimWithFaults(t *testing.T) {
 func (s *faultSim) start() {
 	s.disk = vfstest.NewFault(s.mem)
 	s.e = newEnv(s.t, s.disk, withMode(s.mode),
-		withConfig(func(c *Config) { c.SegmentBytes, c.RetentionBytes = 1500, 6000 }))
+		withConfig(func(c *Config) { c.SegmentBytes, c.RetentionBytes = 1500, 6000 }), withRandomRedo(s.rnd))
 	s.l = s.e.open()
 }
 
@@ -68,13 +69,29 @@ func (s *faultSim) injectFault() {
 	})
 }
 
+// failWriteBack loses the unsynced writes of a segment that has entries. A process that is killed before its next sync
+// never learns of such an error, so all those writes must be in the redo log.
+func (s *faultSim) failWriteBack() {
+	if s.m.sync(s.l); !s.l.isStopped() && s.e.redo.isHeld(testShard) && s.m.synced == s.m.end && !s.l.active.unsyncedTruncate {
+		testutil.Must(s.t, s.mem.FailWriteBack(offsetName(testDir, s.l.active.base, segmentSuffix)))
+		s.e.runRedo(s.rnd.IntN(2) == 0)
+		if !s.l.isStopped() {
+			testutil.Must(s.t, s.restart(s.rnd.IntN(2) == 0))
+		}
+	}
+}
+
 func (s *faultSim) step() error {
 	switch n := s.rnd.IntN(100); {
 	case n < 12:
 		s.injectFault()
-	case n < 20:
+	case n < 15:
 		checkpointAndEvict(s.l)
-	case n < 70:
+	case n < 20:
+		s.e.runRedo(true)
+	case n < 22:
+		s.failWriteBack()
+	case n < 65:
 		end := s.m.end
 		err := s.m.append(s.l, batchSpec{
 			records: 1 + s.rnd.IntN(3), size: 8 + s.rnd.IntN(300), epoch: max(0, s.l.Bounds().Epoch),
@@ -86,6 +103,7 @@ func (s *faultSim) step() error {
 			s.full++
 		}
 	case n < 80:
+		s.e.runRedo(false)
 		s.m.sync(s.l)
 		s.l.syncInBackground()
 	case n < 86:

@@ -96,7 +96,7 @@ func (s *followerSim) require(ok bool, format string, args ...any) {
 }
 
 func (s *followerSim) open(n *simNode, disk *vfstest.Mem) {
-	e := newEnv(s.t, disk, withMode(SyncMode(s.rnd.IntN(3))))
+	e := newEnv(s.t, disk, withMode(SyncMode(s.rnd.IntN(3))), withRandomRedo(s.rnd))
 	e.config, e.shared.Tail = s.config, NewTailCache(nil, 4000, e.shared.Pool, testMetrics)
 	if n.e != nil {
 		e.now = n.e.now
@@ -108,6 +108,7 @@ func (s *followerSim) open(n *simNode, disk *vfstest.Mem) {
 
 func (s *followerSim) step() {
 	n := []*simNode{s.leader, s.follower}[s.rnd.IntN(2)]
+	n.e.runRedo(false)
 	switch p := s.rnd.IntN(100); {
 	case p < 10:
 		s.appendWithID()
@@ -119,8 +120,10 @@ func (s *followerSim) step() {
 		}
 	case p < 51:
 		s.stalled = s.rnd.IntN(15)
-	case p < 54:
+	case p < 52:
 		checkpointAndEvict(n.Log)
+	case p < 54:
+		s.runOrCrash(n, func() error { n.e.runRedo(true); return nil })
 	case p < 58:
 		n.syncInBackground()
 	case p < 66:

@@ -57,7 +57,7 @@ type sim struct {
 func (s *sim) start() {
 	s.e = newEnv(s.t, s.disk, withMode(s.mode), withConfig(func(c *Config) {
 		c.SegmentBytes, c.RetentionBytes, c.IndexIntervalBytes = 2000, 9000, 1+s.rnd.IntN(600)
-	}), withShared(func(sh *Shared) { sh.Tail = NewTailCache(nil, s.tail, sh.Pool, nil) }))
+	}), withShared(func(sh *Shared) { sh.Tail = NewTailCache(nil, s.tail, sh.Pool, nil) }), withRandomRedo(s.rnd))
 	s.l = s.e.open()
 }
 
@@ -70,8 +70,13 @@ func (s *sim) trace(format string, args ...any) {
 
 func (s *sim) step() error {
 	switch n := s.rnd.IntN(100); {
-	case n < 54:
+	case n < 40:
 		return s.append()
+	case n < 52:
+		return s.commit()
+	case n < 57:
+		s.trace("end the lap")
+		s.e.runRedo(true)
 	case n < 60:
 		s.trace("checkpoint")
 		checkpointAndEvict(s.l)
@@ -116,6 +121,22 @@ func (s *sim) append() error {
 	in.epoch = max(0, in.epoch)
 	s.trace("append at %d, epoch %d", s.m.end, in.epoch)
 	return s.m.append(s.l, in.input(s.t))
+}
+
+// commit appends a batch and makes it durable, as a leader or as a follower does.
+func (s *sim) commit() error {
+	s.e.runRedo(false)
+	if err := s.append(); err != nil {
+		return err
+	}
+	if s.rnd.IntN(2) == 0 {
+		s.m.sync(s.l)
+		return nil
+	}
+	s.l.RequestSync()
+	s.e.shared.Syncer.RunQueued()
+	s.m.synced = max(s.m.synced, s.l.Bounds().DurableEnd)
+	return nil
 }
 
 // read reads a random range and compares the result with the model.
@@ -172,6 +193,7 @@ func (s *sim) restart(clean bool) error {
 	if err := s.e.journal.Close(); err != nil {
 		return err
 	}
+	s.e.redo.Close()
 	s.start()
 	return s.m.check(s.l, s.m.end)
 }

@@ -208,7 +208,7 @@ func TestSyncCoversSegmentsAndThenNewDirectoryEntries(t *testing.T) {
 	l := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = segmentEndPos })).open()
 	synced := recordSyncs(disk)
 	for i, want := range [][]string{
-		{segmentPath(0), testDir, "data/shards/topic", "data/shards", "data"},
+		{segmentPath(0), testDir, testTopicDir, "data/shards", "data"},
 		{segmentPath(0)},
 		{segmentPath(4), testDir},
 	} {
@@ -224,11 +224,11 @@ func TestDirectoriesCreatedDuringASyncAreLeftToTheNext(t *testing.T) {
 	testutil.Must(t, syncAround(l, func() { mustAppend(t, l, batchSpec{}) }))
 	synced := recordSyncs(disk)
 	testutil.Must(t, l.Sync())
-	wantSynced(t, synced(), segmentPath(0), testDir, "data/shards/topic", "data/shards", "data")
+	wantSynced(t, synced(), segmentPath(0), testDir, testTopicDir, "data/shards", "data")
 }
 
 func TestDirectorySyncFailsTheLogUnlessDescriptorsRanOut(t *testing.T) {
-	dirs := []string{testDir, "data/shards/topic", "data/shards", "data"}
+	dirs := []string{testDir, testTopicDir, "data/shards", "data"}
 	for i, dir := range dirs {
 		for _, cause := range []error{syscall.EIO, syscall.EMFILE} {
 			t.Run(strings.ReplaceAll(dir, "/", "_")+"/"+cause.Error(), func(t *testing.T) {

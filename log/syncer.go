@@ -2,6 +2,7 @@ package log
 
 import (
 	"errors"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,7 +22,7 @@ const (
 )
 
 // Syncer runs the background syncs for all logs of a node on a small worker pool. It handles periodic syncs,
-// RequestSync calls, rolled segments and checkpoints. It has no running timer while nothing is dirty.
+// RequestSync calls, rolled segments, checkpoints and the redo log. It has no running timer while nothing is dirty.
 type Syncer struct {
 	mode     SyncMode
 	interval time.Duration
@@ -33,17 +34,21 @@ type Syncer struct {
 	wg   sync.WaitGroup
 
 	checkpoints *checkpointer
+	redo        *Redo // nil unless UseRedo is called
 
-	mu      sync.Mutex
-	work    sync.Cond // signaled when the queue grows or the syncer closes
-	shared  *Shared
-	queue   deque[*Log]
-	dirty   []*Log            // to be synced when the interval ends
-	retries map[*Log]struct{} // logs whose last sync could not open a file
-	passed  chan struct{}     // closed after the next pass; nil if no goroutine waits for it
-	armed   bool              // the timer is running or about to start
-	started bool
-	closing bool
+	mu     sync.Mutex
+	work   sync.Cond // signaled when the queue grows or the syncer closes
+	shared *Shared
+	queue  deque[*Log]
+	// requests has the logs that await the next round, and requested is signaled when it grows.
+	requests  []*Log
+	requested sync.Cond
+	dirty     []*Log            // to be synced when the interval ends
+	retries   map[*Log]struct{} // logs whose last sync could not open a file
+	passed    chan struct{}     // closed after the next pass; nil if no goroutine waits for it
+	armed     bool              // the timer is running or about to start
+	started   bool
+	closing   bool
 
 	// Owned by the runInterval goroutine.
 	volume   vfs.Volume // opened when syncfsThreshold is first reached
@@ -62,7 +67,7 @@ func NewSyncer(mode SyncMode, interval time.Duration, workers int) *Syncer {
 		mode: mode, interval: interval, workers: workers,
 		kick: make(chan struct{}, 1), now: make(chan struct{}, 1), stop: make(chan struct{}),
 	}
-	s.work.L = &s.mu
+	s.work.L, s.requested.L = &s.mu, &s.mu
 	s.checkpoints = newCheckpointer(s)
 	return s
 }
@@ -70,11 +75,21 @@ func NewSyncer(mode SyncMode, interval time.Duration, workers int) *Syncer {
 // Mode returns the sync mode of the node.
 func (s *Syncer) Mode() SyncMode { return s.mode }
 
+// UseRedo makes the syncer release what r has replayed, and run rounds whenever enabled returns true. enabled must not
+// block. UseRedo must precede Start and Shared.Init.
+func (s *Syncer) UseRedo(r *Redo, enabled func() bool) { s.redo, r.enabled = r, enabled }
+
+// StopRounds calls Redo.Stop. A clean stop calls it before it closes the logs.
+func (s *Syncer) StopRounds() error { return s.redo.Stop() }
+
 // attach gives the syncer access to the node's journal, file system, logger and metrics.
 func (s *Syncer) attach(shared *Shared) {
 	s.mu.Lock()
 	s.shared = shared
 	s.mu.Unlock()
+	if s.redo != nil {
+		s.redo.attach(shared)
+	}
 }
 
 // Start starts the goroutines. It is called once, before or after the first Open.
@@ -87,6 +102,10 @@ func (s *Syncer) Start() {
 	s.started = true
 	s.wg.Go(s.runInterval)
 	s.wg.Go(s.checkpoints.run)
+	if s.redo != nil {
+		s.wg.Go(s.runRequests)
+		s.wg.Go(func() { s.redo.run(s.stop) })
+	}
 	for range s.workers {
 		s.wg.Go(s.runWorker)
 	}
@@ -103,6 +122,7 @@ func (s *Syncer) Close() {
 	s.closing = true
 	close(s.stop)
 	s.work.Broadcast()
+	s.requested.Broadcast()
 	s.mu.Unlock()
 	s.wg.Wait()
 	s.checkpoints.syncFiles()
@@ -181,8 +201,20 @@ func (s *Syncer) syncTogether(logs []*Log) {
 	}
 }
 
-// enqueue queues l for an immediate sync by a worker.
+// enqueue queues l for an immediate sync. The caller may hold l.mu.
 func (s *Syncer) enqueue(l *Log) {
+	if s.redo.currentWriter() == nil {
+		s.enqueueDirect(l)
+		return
+	}
+	s.mu.Lock()
+	s.requests = append(s.requests, l)
+	s.mu.Unlock()
+	s.requested.Signal()
+}
+
+// enqueueDirect queues l for a worker.
+func (s *Syncer) enqueueDirect(l *Log) {
 	s.mu.Lock()
 	s.queue.push(l)
 	s.mu.Unlock()
@@ -231,8 +263,14 @@ func (s *Syncer) syncDirty() {
 	for l := range retries {
 		l.RequestSync()
 	}
-	if len(list) < syncfsThreshold || !s.syncfs(shared, list) {
-		s.inParallel(len(list), func(i int) { list[i].syncInBackground() })
+	// A syncfs would write back the small logs too, so they need no round then.
+	if small, direct := s.redo.split(list); len(direct) < syncfsThreshold || !s.syncfs(shared, list) {
+		var wg sync.WaitGroup
+		wg.Go(func() { s.inParallel(len(direct), func(i int) { direct[i].syncInBackground() }) })
+		for len(small) > 0 {
+			small = s.runRound(small, wg.Go)
+		}
+		wg.Wait()
 	}
 	shared.Metrics.CheckpointBacklog.Set(float64(s.checkpoints.backlog.Load()))
 	if err := shared.Journal.WriteMarks(); err != nil {
@@ -241,10 +279,13 @@ func (s *Syncer) syncDirty() {
 }
 
 // inParallel calls do for each i in [0, n), using up to s.workers goroutines.
-func (s *Syncer) inParallel(n int, do func(i int)) {
+func (s *Syncer) inParallel(n int, do func(i int)) { inParallel(s.workers, n, do) }
+
+// inParallel calls do for each i in [0, n), using up to the given number of goroutines.
+func inParallel(workers, n int, do func(i int)) {
 	var next atomic.Int64
 	var wg sync.WaitGroup
-	for range min(s.workers, n) {
+	for range min(workers, n) {
 		wg.Go(func() {
 			for i := next.Add(1) - 1; i < int64(n); i = next.Add(1) - 1 {
 				do(int(i))
@@ -284,16 +325,14 @@ func (s *Syncer) syncfs(shared *Shared, list []*Log) bool {
 	err := s.volume.Sync()
 	shared.Metrics.SyncSeconds.Observe(time.Since(began).Seconds())
 	if err == nil {
+		// This ends no hold of the redo log: an earlier syncfs may have consumed the error of a log that was not in its list.
 		for i, l := range logs {
 			l.endBackground(l.finishSync(&jobs[i], false, nil))
 		}
 		return true
 	}
 	shared.Logger.Named("log").Warn("syncfs failed; syncing each log individually", zap.Error(err))
-	s.inParallel(len(logs), func(i int) {
-		failed, err := logs[i].syncFiles(&jobs[i])
-		logs[i].endBackground(logs[i].finishSync(&jobs[i], failed, err))
-	})
+	s.inParallel(len(logs), func(i int) { logs[i].endBackground(jobs[i].syncDirectly(logs[i])) })
 	return true
 }
 
@@ -329,17 +368,59 @@ func (s *Syncer) runWorker() {
 	}
 }
 
-// RunQueued performs the requested syncs and checkpoints on the calling goroutine. Simulations call it instead of
-// Start.
+// runRequests runs rounds for the requested syncs until the syncer closes. The requests that arrive during one round
+// share the next.
+func (s *Syncer) runRequests() {
+	for {
+		s.mu.Lock()
+		for len(s.requests) == 0 && !s.closing {
+			s.requested.Wait()
+		}
+		closing := s.closing
+		s.mu.Unlock()
+		if closing {
+			return
+		}
+		runtime.Gosched() // as in Log.SyncNow, and for the callbacks of the previous round
+		s.serveRequests(s.wg.Go)
+	}
+}
+
+// serveRequests runs rounds for the requests so far, and leaves the logs that need a direct sync to the workers.
+func (s *Syncer) serveRequests(spawn func(func())) {
+	s.mu.Lock()
+	list := s.requests
+	s.requests = nil
+	s.mu.Unlock()
+	small, direct := s.redo.split(list)
+	for _, l := range direct {
+		s.enqueueDirect(l)
+	}
+	for len(small) > 0 {
+		small = s.runRound(small, spawn)
+	}
+}
+
+// EndLap releases the current lap of the redo log on the calling goroutine. Simulations call it instead of waiting.
+func (s *Syncer) EndLap() { s.redo.runQueued(true) }
+
+// RunQueued performs the requested syncs, checkpoints and releases on the calling goroutine. Simulations call it instead
+// of Start.
 func (s *Syncer) RunQueued() {
 	s.mu.Lock()
-	for s.queue.len() > 0 {
-		l := s.queue.pop()
+	for s.queue.len() > 0 || len(s.requests) > 0 {
+		work := func() { s.serveRequests(func(finish func()) { finish() }) }
+		if s.queue.len() > 0 {
+			work = s.queue.pop().syncInBackground
+		}
 		s.mu.Unlock()
-		l.syncInBackground()
+		work()
 		s.mu.Lock()
 	}
 	s.mu.Unlock() // not deferred, because a failing simulation exits the goroutine during a sync
+	if s.redo != nil {
+		s.redo.runQueued(false)
+	}
 	select {
 	case <-s.checkpoints.kick:
 		s.checkpoints.runRound()

@@ -55,7 +55,7 @@ func TestPeriodicSync(t *testing.T) {
 	e.shared.Syncer.Start()
 	var logs []*Log
 	for i := range int32(10) {
-		l := e.openAt(fmt.Sprint("data/shards/topic/", i), i)
+		l := e.openAt(fmt.Sprint(testTopicDir+"/", i), i)
 		logs = append(logs, l)
 	}
 	for round := range 3 {
@@ -67,7 +67,7 @@ func TestPeriodicSync(t *testing.T) {
 			seen[<-synced] = true
 		}
 		for i := 1; i < len(logs); i += 2 {
-			if name := fmt.Sprint("data/shards/topic/", i, "/00000000000000000000.log"); seen[name] {
+			if name := fmt.Sprint(testTopicDir+"/", i, "/00000000000000000000.log"); seen[name] {
 				t.Errorf("round %d: %s is synced without an append", round, name)
 			}
 		}
@@ -92,7 +92,7 @@ func openDirtyLogs(t *testing.T, e *env) []*Log {
 	t.Helper()
 	var all []*Log
 	for i := range int32(syncfsThreshold + 5) {
-		l := e.openAt(fmt.Sprint("data/shards/topic/", i), i)
+		l := e.openAt(fmt.Sprint(testTopicDir+"/", i), i)
 		mustAppend(t, l, batchSpec{})
 		all = append(all, l)
 	}
@@ -108,7 +108,7 @@ func TestManyDirtyLogsUseSyncfs(t *testing.T) {
 	e := newEnv(t, mem)
 	all := openDirtyLogs(t, e)
 	// A log that is already being synced is skipped and rescheduled.
-	busy := e.openAt("data/shards/topic/999", 999)
+	busy := e.openAt(testTopicDir+"/999", 999)
 	mustAppend(t, busy, batchSpec{})
 	busy.sync.running = true
 	var syncfsCalls, files int
@@ -138,7 +138,7 @@ func TestManyDirtyLogsUseSyncfs(t *testing.T) {
 		if b := l.Bounds(); b.DurableEnd != 2 {
 			t.Errorf("log %d: %+v", i, b)
 		}
-		l := after.openAt(fmt.Sprint("data/shards/topic/", i), int32(i))
+		l := after.openAt(fmt.Sprint(testTopicDir+"/", i), int32(i))
 		if got := mustReadAll(t, l, 0); len(got) != 2 {
 			t.Errorf("log %d: %d batches after a crash", i, len(got))
 		}
@@ -151,7 +151,7 @@ func TestSyncfsErrorFallsBackToFileSyncs(t *testing.T) {
 	disk := vfstest.NewFault(vfstest.NewMem())
 	e := newEnv(t, disk)
 	all := openDirtyLogs(t, e)
-	bad := "data/shards/topic/7/00000000000000000000.log"
+	bad := testTopicDir + "/7/00000000000000000000.log"
 	disk.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpSyncfs }, Nth: 1, Err: syscall.EIO})
 	disk.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return isSegmentSync(op) && op.Path == bad }, Err: syscall.EIO})
 	e.shared.Syncer.syncDirty()

@@ -143,7 +143,7 @@ func TestTailCacheDrop(t *testing.T) {
 func TestReadsDuringTailCacheEviction(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 9))
 	e := newEnv(t, vfstest.NewMem(), withShared(func(s *Shared) { s.Tail = NewTailCache(nil, 20_000, s.Pool, nil) }))
-	a, b := e.open(), e.openAt("data/shards/topic/1", 1)
+	a, b := e.open(), e.openAt(testTopicDir+"/1", 1)
 	m := newModel()
 	for range 600 {
 		if rnd.IntN(3) == 0 {

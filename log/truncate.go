@@ -1,6 +1,7 @@
 package log
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 
@@ -131,8 +132,10 @@ func (l *Log) rewriteFiles(op string, change func() error) error {
 	l.deletions = deletionSearch{} // other records may replace those that it has read
 	l.beginSync()
 	defer l.endSync()
+	// What the change keeps must be synced before its entries are cancelled. A failure stops the log.
+	err := l.shared.Syncer.redo.syncLog(l.shard)
 	l.mu.Lock()
-	err := l.checkWritableLocked()
+	err = cmp.Or(l.checkWritableLocked(), err)
 	l.mu.Unlock()
 	if err != nil {
 		return err
@@ -149,7 +152,7 @@ func (l *Log) rewriteFiles(op string, change func() error) error {
 		l.fail(err)
 		return errcode.Newf(errcode.StorageFailed, "%w: %s: %w", ErrFailed, op, err)
 	}
-	return l.runSync()
+	return l.runSync(true)
 }
 
 // reload runs recovery on an open log. The caller syncs the log afterwards.
@@ -174,10 +177,15 @@ func (l *Log) reload() error {
 
 // truncateFiles removes all data after m. The order of steps makes it crash-safe:
 //
-//   - It first rewinds the durable mark, so that recovery accepts the loss of later data.
+//   - It first cancels the log's entries in the redo log, so that replay does not restore the data.
+//   - It rewinds the durable mark, so that recovery accepts the loss of later data.
 //   - It then deletes later producer snapshots, which would be wrong once their offsets are reused.
 //   - It deletes segments newest first, so that the log never has a gap.
 func (l *Log) truncateFiles(v *view, m journal.Mark) error {
+	// Even a log without a hold may have entries, because a direct sync ends the hold before their lap is released.
+	if err := l.shared.Journal.CancelEntries(l.shard); err != nil {
+		return err
+	}
 	// A mark at or below m.End stays. Raising it would claim that unsynced records are durable.
 	if l.durable.Load() > int64(m.End) || l.shared.Journal.Get(l.shard).Mark > m.End {
 		rewound, ok := l.checkpoints.addChecksum(m)

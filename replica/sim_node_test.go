@@ -113,6 +113,9 @@ func (n *simNode) start(fate diskFate) {
 		Metrics: simMetrics, Tail: log.NewTailCache(nil, 4000, pool, simMetrics), ProducerBatches: 5,
 		SyncTransactions: true,
 	}
+	redo, err := log.OpenRedo(log.RedoOptions{FS: p.fs, Journal: j, Dir: "data/shards", MaxBytes: 128 << 10, Workers: 1})
+	s.must(err)
+	p.shared.Syncer.UseRedo(redo, func() bool { return s.rounds })
 	s.must(p.shared.Init())
 	p.manager = NewManager(ManagerOptions{
 		Self: n.broker, Storage: p, LeaseDuration: simTiming.Lease(), MaxLag: s.maxLag, TransferBytes: 300,
@@ -195,6 +198,9 @@ func (p *simProcess) tick() {
 	p.reportLoad()
 	p.manager.Tick()
 	p.shared.Syncer.RunQueued()
+	if p.ticks%50 == 0 {
+		p.shared.Syncer.EndLap()
+	}
 	if len(s.models) > 0 && s.chance(30) {
 		m := pick(s, s.models)
 		s.after(0, p, func() { p.maintain(m) })

@@ -14,6 +14,7 @@ import (
 	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
@@ -32,6 +33,7 @@ type dataDir struct {
 	member    datadir.Member
 	applied   *metadata.Image // the catalog of the previous run; nil once the controller is open
 	journal   *journal.Journal
+	redo      *log.Redo
 	stopWatch context.CancelFunc // nil until watchSpace is called
 	clean     bool               // the previous shutdown was clean
 	recovered bool               // no log awaits crash recovery, so a shutdown may be recorded as clean
@@ -134,6 +136,24 @@ func (d *dataDir) openJournal(logger *zap.Logger) error {
 	d.recovered = d.clean
 	if d.clean { // the marker is consumed, and the wait for the controllers may be interrupted
 		d.member.RecordIncarnation(d.member.Incarnation, d.clean)
+	}
+	return nil
+}
+
+// redoVolumeDivisor limits the redo log to a part of a small volume.
+const redoVolumeDivisor = 16
+
+// replayRedo replays the redo log. It follows openJournal. It must precede the registration, which erases the evidence
+// of a copied directory, and watchSpace, which could take the space that the replay needs.
+func (d *dataDir) replayRedo(workers int, logger *zap.Logger) (err error) {
+	opts := log.RedoOptions{
+		FS: d.disk, Journal: d.journal, Dir: d.path("shards"), Copied: d.member.Copied, Workers: workers, Logger: logger,
+	}
+	if space, err := d.disk.Space(d.config.DataDir); err == nil && space.TotalBytes > 0 {
+		opts.MaxBytes = min(log.MaxRedoBytes, space.TotalBytes/redoVolumeDivisor)
+	}
+	if d.redo, err = log.OpenRedo(opts); err != nil {
+		return fmt.Errorf("replay the redo log: %w", err)
 	}
 	return nil
 }

@@ -318,6 +318,9 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
 	if err := n.data.openJournal(n.rootLogger.Named("journal")); err != nil {
 		return err
 	}
+	if err := n.data.replayRedo(n.diskConcurrency(), n.rootLogger.Named("log")); err != nil {
+		return err
+	}
 	if err := n.untilRevoked(ctx, n.openController); err != nil {
 		return err
 	}

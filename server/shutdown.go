@@ -145,6 +145,7 @@ func (n *Node) closeData(ctx context.Context) error {
 	if n.shared != nil {
 		n.shared.Syncer.Close()
 	}
+	n.data.redo.Close()
 	n.liveness.surrender(ctx)
 	n.tasks.stop()
 	if n.controller != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/controller/raftstore"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/redo"
 )
 
 // OwnEntries lists the names that Felix has created in the subdirectory shards, journal, raft or meta, which may be
@@ -37,7 +38,7 @@ func isOwnName(subdirectory, name string) bool {
 	switch subdirectory {
 	case "shards":
 		_, err := ids.ParseTopicID(name)
-		return err == nil || log.IsRemoved(name) || strings.HasPrefix(name, "catalog")
+		return err == nil || log.IsRemoved(name) || strings.HasPrefix(name, "catalog") || redo.IsOwnName(name)
 	case "journal":
 		return strings.Contains(name, ".journal")
 	case "raft":

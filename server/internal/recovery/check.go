@@ -28,6 +28,7 @@ const (
 	journalName  = "journal"
 	reserveName  = "reserve"
 	shardsName   = "shards"
+	redoName     = "shards/redo" // stands for all files of the redo log
 	identityName = "meta/node.json"
 	devKeyName   = "dev/signing-key.pem"
 	devCAName    = "dev/ca.pem"
@@ -43,6 +44,7 @@ type State struct {
 	dir     string
 	used    bool          // a node has served from the directory, so missing state has been lost
 	member  bool          // the node belongs to a cluster
+	copied  bool          // the files of a member were copied since its last run
 	owner   ids.NodeID    // empty if unknown
 	catalog Catalog       // zero if missing or corrupt
 	journal *journal.View // the readable part, or nil
@@ -61,7 +63,7 @@ func Check(dir string) (*State, error) {
 	}
 	_, err = os.Stat(s.path(identityName))
 	s.used = err == nil || len(entries) > 0
-	for _, check := range []func() error{s.checkCatalog, s.checkRaft, s.checkIdentity, s.checkJournal} {
+	for _, check := range []func() error{s.checkCatalog, s.checkRaft, s.checkIdentity, s.checkJournal, s.checkRedo} {
 		if err := check(); err != nil {
 			return nil, err
 		}
@@ -128,6 +130,7 @@ func (s *State) checkRaft() error {
 	saved := s.catalog.Image
 	s.Image = saved
 	identity, _ := datadir.ReadMembership(s.dir) // checkIdentity reports the error
+	s.copied = identity.IsCopy(s.dir)
 	s.member = identity.ClusterID != "" || isClustered(saved) || isClustered(img) ||
 		err == nil && (stored.Incomplete || len(stored.Voters) > 1)
 	switch {
@@ -206,7 +209,7 @@ func (s *State) InspectLogs(
 	opts log.InspectOptions, progress func(done, total int, shard *log.ShardReport),
 ) (*log.Report, error) {
 	img, selected := cmp.Or(s.Image, metadata.NewImage(nil)), opts.Shards
-	opts.IgnoreJournal, opts.ReportMissing = s.reported(journalName), true
+	opts.IgnoreJournal, opts.ReportMissing, opts.Copied = s.reported(journalName), true, s.copied
 	opts.Shards = func(id ids.ShardID) bool {
 		return (selected == nil || selected(id)) && (img.TopicByID(id.Topic) != nil || !img.WasDeleted(id.Topic))
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// journalVerdict classifies a damaged or missing journal. A new journal cannot detect missing
-// records, so startup creates one only if other nodes can supply the records of every shard.
+// journalVerdict classifies a damaged or missing journal or redo log. Records may then be missing unnoticed, so startup
+// continues only if other nodes can supply the records of every shard.
 func (s *State) journalVerdict() log.Verdict {
 	img := s.catalog.Image
 	if !s.member || img == nil {

@@ -64,6 +64,12 @@ func (s *State) prepareMember(node string, q quarantine, logger *zap.Logger) err
 		}
 		logger.Warn("replaced the journal; the replicas recover from other nodes", zap.String("previous", q.dir))
 	}
+	if s.reported(redoName) {
+		if err := s.replaceRedo(q); err != nil {
+			return fmt.Errorf("replace the redo log: %w", err)
+		}
+		logger.Warn("replaced the damaged redo log; the replicas recover from other nodes", zap.String("previous", q.dir))
+	}
 	if s.reported(raftName) {
 		return q.move(raftName)
 	}
@@ -108,7 +114,7 @@ func (p *Plan) planMember(o Options) error {
 // applyMember runs before any other step of a member's repair.
 func (p *Plan) applyMember() error {
 	s := p.state
-	if (s.reported(journalName) || p.salvagesReplica) && !s.reported(identityName) {
+	if (s.mayLackSyncedRecords() || p.salvagesReplica) && !s.reported(identityName) {
 		// The node can no longer detect missing records, so the controller must treat every replica as incomplete.
 		if err := s.distrustLogs(); err != nil {
 			return err
@@ -125,7 +131,7 @@ func (s *State) distrustLogs() error {
 	if s.lostLogsWithJournal() {
 		return datadir.ForgetDirectory(s.dir)
 	}
-	if s.reported(journalName) {
+	if s.mayLackSyncedRecords() {
 		return datadir.RecordLostJournal(s.dir)
 	}
 	return datadir.ForgetIncarnation(s.dir)

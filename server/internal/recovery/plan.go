@@ -84,6 +84,7 @@ func (s *State) Plan(ctx context.Context, report *log.Report, o Options) (*Plan,
 	} else if s.reported(journalName) {
 		p.planJournal()
 	}
+	p.planRedo()
 	used := usageOf(report)
 	only, err := s.resolveLastCopy(o.LastCopy, report)
 	if err != nil {
@@ -271,6 +272,10 @@ func (p *Plan) Apply() error {
 func (p *Plan) repairLogs(j *journal.Journal) error {
 	// Make the next start unclean, because the repair may lose records.
 	j.ConsumeCleanShutdown()
+	// The plan assumes that the segments have their entries, and a later replay would overwrite the repairs.
+	if err := p.state.releaseRedo(j, p.quarantine); err != nil {
+		return fmt.Errorf("replay the redo log: %w", err)
+	}
 	if old := p.state.journal; j.Fresh() && old != nil {
 		for i := range p.report.Shards {
 			id := p.report.Shards[i].Shard
