@@ -13,6 +13,8 @@ PKG         := github.com/felixlog/felix
 # generating debug information would only take time.
 export GOFLAGS += -trimpath -gcflags=all=-dwarf=false
 export CGO_ENABLED := 0
+# Tests and linters allocate much and keep little. This saves about a sixth of their CPU time, for more memory.
+LESS_GC     := GOGC=400
 BIN         := bin
 VERSION     := $(shell sed -n 's/^const Release = "\(.*\)"/\1/p' internal/version/version.go)
 # Markdown files do not make a build dirty, because each campaign changes the ledger.
@@ -26,7 +28,7 @@ JOBS        ?= $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
 # The race detector would otherwise wait for a second at the end of each package. It can crash when two threads run
 # timers of one synctest bubble at once (https://go.dev/issue/78156), so each package uses one CPU. It still reports
 # accesses that are not synchronised.
-RACETEST     = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO) test $(TESTFLAGS) -race -cpu 1
+RACETEST     = $(LESS_GC) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO) test $(TESTFLAGS) -race -cpu 1
 RUN         ?= .
 PKGS        ?= ./...
 
@@ -99,10 +101,17 @@ demo-consistency: build ## Apply the same fault to a Leader and a Quorum stream,
 
 .PHONY: test
 test: ## Run the quick test suite and the fuzz corpora, with fixed seeds, except for unchanged packages. It needs only Go.
-	$(GO) test $(TESTFLAGS) -short -p $(JOBS) -parallel $(JOBS) -run '$(RUN)' $(PKGS)
+	$(LESS_GC) $(GO) test $(TESTFLAGS) -short -p $(JOBS) -parallel $(JOBS) -run '$(RUN)' $(PKGS)
+
+# The packages whose own goroutines share state. The others start none, or only use these through whole nodes.
+CONCURRENT = ./auth/access ./broker/... ./cache/... ./client ./controller/... ./felixproto ./felixproto/internal/... \
+  ./felixproto/transport ./groups ./groups/queue ./groups/schedule ./httpproto ./internal/budget ./internal/network/... \
+  ./internal/objectstore ./internal/pace ./internal/peer ./internal/rpc ./internal/stall ./kafkaproto ./log ./log/journal \
+  ./log/redo ./mirror ./replica/... ./server ./tier ./txn
 
 .PHONY: test-race
-test-race: ## Run the quick test suite with the race detector. It needs a C compiler.
+test-race: PKGS = $(CONCURRENT)
+test-race: ## Run the quick tests of the concurrent packages, or of PKGS, with the race detector. It needs a C compiler.
 	$(RACETEST) -short -p $(JOBS) -run '$(RUN)' $(PKGS)
 
 # Every client library produces, consumes, joins a group, runs transactions and survives a failover.
@@ -121,7 +130,7 @@ test-alloc: ## Run the allocation tests without the race detector.
 # The tests of compat/deploy run the Testcontainers program, because it needs a container engine.
 .PHONY: test-harness
 test-harness: build ## Test the compat harness, client agents, campaigns and benchmark tools.
-	$(GO) -C compat test ./harness/... ./campaign/...
+	$(GO) -C compat test -count=1 ./harness/... ./campaign/... # they read files of other modules
 	for m in $(filter-out compat %/testcontainers,$(COMPATGO)); do $(GO) -C $$m test ./...; done
 
 .PHONY: check
@@ -136,7 +145,7 @@ verify: ## Run the slow and the randomised checks that CI leaves out, except for
 
 .PHONY: verify-full
 verify-full: ## Run all tests, also the slow ones, at their full size.
-	$(GO) test $(TESTFLAGS) -run '$(RUN)' $(PKGS)
+	$(LESS_GC) $(GO) test $(TESTFLAGS) -run '$(RUN)' $(PKGS)
 
 .PHONY: verify-race
 # make prints the command, and with it the seed.
@@ -163,11 +172,11 @@ lint: ## Check formatting, go.mod, generated code, vet and the linters. It needs
 	  after=$$(git diff | git hash-object --stdin); \
 	  [ "$$before" = "$$after" ] || { echo 'make generate changes files: commit the result'; git diff --stat; exit 1; }
 	@echo 'lint: golangci-lint, including vet'
-	@$(call tool,golangci-lint) run ./...
+	@$(LESS_GC) $(call tool,golangci-lint) run ./...
 	@echo 'lint: types on Windows, on Linux for Arm, and on macOS with the tests'
-	@$(GO) run ./internal/tools/typecheck -platforms windows/amd64 ./cmd/felixctl
-	@$(GO) run ./internal/tools/typecheck -platforms linux/arm64 ./cmd/felix
-	@$(GO) run ./internal/tools/typecheck -platforms darwin/arm64 -test ./...
+	@$(LESS_GC) $(GO) run ./internal/tools/typecheck -platforms windows/amd64 ./cmd/felixctl
+	@$(LESS_GC) $(GO) run ./internal/tools/typecheck -platforms linux/arm64 ./cmd/felix
+	@$(LESS_GC) $(GO) run ./internal/tools/typecheck -platforms darwin/arm64 -test ./...
 
 .PHONY: lint-compat
 # rdkafka1 is complete only with the files of rdkafka2, which the installation adds to a copy of it.
@@ -176,7 +185,7 @@ lint-compat: ## Run the linters on the modules under compat and on all scripts, 
 	@linter=$$($(GO) tool -n -modfile=internal/tools/golangci-lint.mod golangci-lint); \
 	  for m in $(subst clients/rdkafka1,.cache/rdkafka1,$(COMPAT)) internal/tools/protogen; do \
 	    echo "lint: $$m"; \
-	    (cd $$m && CGO_ENABLED=$$([[ $$m == *rdkafka* ]] && echo 1 || echo 0) "$$linter" run -c "$(CURDIR)/.golangci.yml" ./...); \
+	    (cd $$m && $(LESS_GC) CGO_ENABLED=$$([[ $$m == *rdkafka* ]] && echo 1 || echo 0) "$$linter" run -c "$(CURDIR)/.golangci.yml" ./...); \
 	  done
 	@echo 'lint: scripts'
 	@internal/tools/lint-scripts.sh

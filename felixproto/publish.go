@@ -166,7 +166,7 @@ func (sess *session) publishTarget(r *publishRequest) (*metadata.Topic, int32, e
 		return nil, 0, err
 	}
 	if r.once != nil {
-		partition, err := partitionOfOnce(sess.c.s.opts.Broker.Image(), topic, r.once, r.key)
+		partition, err := partitionOfOnce(topic, r.once, r.key)
 		return topic, partition, err
 	}
 	if (r.format == ackConditional || r.format == ackCommit) && !topic.Durable {

@@ -61,7 +61,7 @@ func (r *publishRequest) addOnceRecords(m *wire.PublishOnce) error {
 }
 
 // partitionOfOnce returns the partition for a publish_once with the given key. The HTTP API chooses the same one.
-func partitionOfOnce(image *metadata.Image, t *metadata.Topic, m *wire.PublishOnce, key []byte) (int32, error) {
+func partitionOfOnce(t *metadata.Topic, m *wire.PublishOnce, key []byte) (int32, error) {
 	if err := broker.RequireRecordIDs(t); err != nil {
 		return 0, err
 	}

@@ -156,7 +156,9 @@ func (r *Redo) finishSync(h *heldSegment, size int64, err error) {
 
 // syncPaced syncs the held segments one by one, spread over period, so that commits find the disk idle. It returns
 // those for which there is no time.
-func (r *Redo) syncPaced(w *redo.Writer, list []*heldSegment, period time.Duration, stop <-chan struct{}) []*heldSegment {
+func (r *Redo) syncPaced(
+	w *redo.Writer, list []*heldSegment, period time.Duration, stop <-chan struct{},
+) []*heldSegment {
 	if len(list) == 0 || float64(len(list)) > period.Seconds()*maxPacedSyncsPerSecond {
 		return list
 	}

@@ -404,8 +404,8 @@ func (s *Syncer) serveRequests(spawn func(func())) {
 // EndLap releases the current lap of the redo log on the calling goroutine. Simulations call it instead of waiting.
 func (s *Syncer) EndLap() { s.redo.runQueued(true) }
 
-// RunQueued performs the requested syncs, checkpoints and releases on the calling goroutine. Simulations call it instead
-// of Start.
+// RunQueued performs the requested syncs, checkpoints and releases on the calling goroutine. Simulations call it
+// instead of Start.
 func (s *Syncer) RunQueued() {
 	s.mu.Lock()
 	for s.queue.len() > 0 || len(s.requests) > 0 {

@@ -2,7 +2,7 @@ package journal
 
 import "github.com/felixlog/felix/internal/ids"
 
-// Redo holds the IDs of the files of the redo log, so that their loss is noticed. Zero means that there is no such file.
+// Redo holds the IDs of the files of the redo log, so that their loss is noticed. Zero means no such file.
 type Redo struct {
 	Laps, Kept uint64
 }

@@ -52,7 +52,7 @@ func (s *State) releaseRedo(j *journal.Journal, q quarantine) error {
 	})
 }
 
-// replaceRedo removes the damaged redo log of a member. The loss is recorded first, because nothing shows it afterwards.
+// replaceRedo removes the damaged redo log of a member. It records the loss first, which nothing shows afterwards.
 func (s *State) replaceRedo(q quarantine) error {
 	if err := s.distrustLogs(); err != nil {
 		return err
