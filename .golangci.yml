@@ -144,8 +144,8 @@ linters:
         linters: [lll]
       - source: '`json:".*`$'
         linters: [lll]
-      # Examples show user code, which may use the standard log package.
-      - path: example_test\.go|^client/examples/|^compat/deploy/testcontainers/
+      # Examples show user code, which may use the standard log package. So may small commands in modules of their own.
+      - path: example_test\.go|^client/examples/|^compat/deploy/testcontainers/|^compat/clients/oldsarama/|^internal/tools/protogen/
         linters: [depguard]
       # Black-box programs print tables and pace real processes.
       - path: ^compat/

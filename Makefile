@@ -185,8 +185,8 @@ lint-compat: ## Run the linters on the modules under compat and on all scripts, 
 	@linter=$$($(GO) tool -n -modfile=internal/tools/golangci-lint.mod golangci-lint); \
 	  for m in $(subst clients/rdkafka1,.cache/rdkafka1,$(COMPAT)) internal/tools/protogen; do \
 	    echo "lint: $$m"; \
-	    (cd $$m && $(LESS_GC) CGO_ENABLED=$$([[ $$m == *rdkafka* ]] && echo 1 || echo 0) "$$linter" run -c "$(CURDIR)/.golangci.yml" ./...); \
-	  done
+	    (cd $$m && $(LESS_GC) CGO_ENABLED=$$([[ $$m == *rdkafka* ]] && echo 1 || echo 0) "$$linter" run -c "$(CURDIR)/.golangci.yml" ./...) || failed=1; \
+	  done; [ -z "$${failed:-}" ]
 	@echo 'lint: scripts'
 	@internal/tools/lint-scripts.sh
 	@$(GO) -C compat test -vet=off -run '^TestDocuments$$' ./clients/report

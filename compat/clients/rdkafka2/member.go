@@ -97,7 +97,7 @@ func commit(c *kafka.Consumer, m *kafka.Message) error {
 	_, err := c.CommitMessage(m)
 	var kerr kafka.Error
 	if errors.As(err, &kerr) {
-		switch kerr.Code() {
+		switch kerr.Code() { //nolint:exhaustive // librdkafka has hundreds of codes
 		case kafka.ErrIllegalGeneration, kafka.ErrUnknownMemberID, kafka.ErrRebalanceInProgress, kafka.ErrState:
 			return nil
 		}
