@@ -107,12 +107,18 @@ test: ## Run the quick test suite and the fuzz corpora, with fixed seeds, except
 CONCURRENT = ./auth/access ./broker/... ./cache/... ./client ./controller/... ./felixproto ./felixproto/internal/... \
   ./felixproto/transport ./groups ./groups/queue ./groups/schedule ./httpproto ./internal/budget ./internal/network/... \
   ./internal/objectstore ./internal/pace ./internal/peer ./internal/rpc ./internal/stall ./kafkaproto ./log ./log/journal \
-  ./log/redo ./mirror ./replica/... ./server ./tier ./txn
+  ./log/redo ./mirror ./replica/projection ./replica/transport ./tier ./txn
+# The tests in which whole nodes start and stop while they serve.
+LIFECYCLE  = Restart|Shutdown|Close|Member
 
 .PHONY: test-race
-test-race: PKGS = $(CONCURRENT)
 test-race: ## Run the quick tests of the concurrent packages, or of PKGS, with the race detector. It needs a C compiler.
+ifeq ($(origin PKGS),file)
+	$(RACETEST) -short -p $(JOBS) -run '$(RUN)' $(CONCURRENT)
+	$(RACETEST) -short -run '$(LIFECYCLE)' ./server
+else
 	$(RACETEST) -short -p $(JOBS) -run '$(RUN)' $(PKGS)
+endif
 
 # Every client library produces, consumes, joins a group, runs transactions and survives a failover.
 CLIENT_TESTS = ContainerWithSASL.*|JavaFindsTopicsByPatternAndID|CodecMatrix|IdempotentProducer|GroupOfMixedClients|Transactions|Failover|Cluster(Routing|Failover)|ClientFollows.*

@@ -138,6 +138,7 @@ func TestBusyTopicIsCompactedWhileALargeOneIsStuck(t *testing.T) {
 }
 
 func TestCompactionKeepsTheOperatorsLimitAndReportsItsLag(t *testing.T) {
+	testutil.SlowWithRace(t)
 	runCompaction(t, false, func(f *compactionFixture) {
 		stop := f.watchReads()
 		f.write(f.addTopic("large"), 320, 5, 0)
@@ -150,6 +151,7 @@ func TestCompactionKeepsTheOperatorsLimitAndReportsItsLag(t *testing.T) {
 }
 
 func TestRecordsThatMustNotBeCompactedYetAreNoLag(t *testing.T) {
+	testutil.SlowWithRace(t)
 	runCompaction(t, true, func(f *compactionFixture) {
 		f.write(f.addTopic("t", "min.compaction.lag.ms=9000000000000"), 80, 5, 0)
 		time.Sleep(2 * time.Second)
@@ -189,6 +191,7 @@ func (f *compactionFixture) expectCompacted(desc string, s *Shard, want bool) {
 }
 
 func TestOnlyALogThatIsFarBehindIsCompactedBeforeThePeriodicPass(t *testing.T) {
+	testutil.SlowWithRace(t)
 	runCompaction(t, false, func(f *compactionFixture) {
 		s := f.addTopic("t")
 		f.write(s, 20, 1, 0)
@@ -216,6 +219,7 @@ func TestLogIsCompactedSoonAfterItsPolicyAllowsIt(t *testing.T) {
 }
 
 func TestFailedPassIsRetriedOnlyByThePeriodicPass(t *testing.T) {
+	testutil.SlowWithRace(t)
 	runCompaction(t, true, func(f *compactionFixture) {
 		s := f.addTopic("t")
 		f.failReads(s, syscall.EMFILE, nil)
@@ -257,6 +261,7 @@ func TestCompactorKeepsNoStateOfADeletedLog(t *testing.T) {
 }
 
 func TestStuckPassDelaysOnlyLogsOfSimilarSizeAndOnlyUntilThePeriodicPass(t *testing.T) {
+	testutil.SlowWithRace(t)
 	runCompaction(t, true, func(f *compactionFixture) {
 		stuck, similar, small := f.addTopic("stuck"), f.addTopic("similar"), f.addTopic("little")
 		gate := make(chan struct{})
@@ -292,6 +297,7 @@ func TestStuckPeriodicPassDoesNotDelayALogThatIsBehind(t *testing.T) {
 }
 
 func TestRateOfCompactionFollowsItsLagOnlyWithoutAnOperatorsLimit(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, adapt := range []bool{true, false} {
 		runCompaction(t, adapt, func(f *compactionFixture) {
 			stop := f.watchReads()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -29,6 +30,7 @@ func gzipZeros(t *testing.T, n int) []byte {
 }
 
 func TestAppendAcceptsHighRatioBatchAndRejectsBomb(t *testing.T) {
+	testutil.SlowWithRace(t)
 	f := newFixture(t, log.SyncPeriodic)
 	s := f.shard(t, f.meta.addTopic(t, "compacted", 1, map[string]string{"cleanup.policy": "compact"}), 0)
 	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{Codec: recordbatch.CodecGzip})

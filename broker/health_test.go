@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
@@ -54,6 +55,7 @@ func (c *testCluster) awaitResignation() {
 func isSync(op vfstest.Op) bool { return op.Kind == vfstest.OpSync || op.Kind == vfstest.OpDatasync }
 
 func TestMissingReplicaIsRebuilt(t *testing.T) {
+	testutil.SlowWithRace(t)
 	runClusters(t, func(t *testing.T, c *testCluster) {
 		for _, b := range []ids.BrokerID{1, 3} {
 			c.nodes[b].stop()
@@ -87,6 +89,7 @@ func TestOnlyCompleteCopyIsNotDiscarded(t *testing.T) {
 }
 
 func TestLeaderWithFailedDiskResignsAndRecovers(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, fails := range []func(vfstest.Op) bool{isSync, func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite }} {
 		runClusters(t, func(t *testing.T, c *testCluster) {
 			n, s := c.leader()
@@ -159,6 +162,7 @@ func TestStateLogsMayUseTheDiskReserve(t *testing.T) {
 }
 
 func TestLeaderWithStalledSyncResignsAndRecovers(t *testing.T) {
+	testutil.SlowWithRace(t)
 	runClusters(t, func(t *testing.T, c *testCluster) {
 		n, s := c.leader()
 		stall, resume := context.WithCancel(t.Context())

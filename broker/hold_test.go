@@ -119,6 +119,7 @@ func TestStandaloneNodeIsNeverCutOff(t *testing.T) {
 
 // Clients leave a node that is cut off. They must stay if it is healthy, or if no other node is better.
 func TestNodeReportsHowFarItIsCutOff(t *testing.T) {
+	testutil.SlowWithRace(t)
 	type state struct{ isolated, stranded, alone bool }
 	type brokers = []ids.BrokerID
 	for name, tt := range map[string]struct {

@@ -63,6 +63,7 @@ func TestEveryRecordIsKeptUntilTheQueuesHaveSetTheirFloor(t *testing.T) {
 }
 
 func TestLowerLimitAndChosenRetentionDeleteKeptJobsWithinSeconds(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for config, segments := range map[string]int{
 		"felix.retention.jobs.bytes=1300000": 2, "retention.ms=604800000": 1, "retention.ms=2592000000": 1,
 	} {
@@ -76,6 +77,7 @@ func TestLowerLimitAndChosenRetentionDeleteKeptJobsWithinSeconds(t *testing.T) {
 }
 
 func TestPlanIsCheckedAgainAfterItsConfirmation(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for name, meanwhile := range map[string]func(c *testCluster, s *Shard, first ids.Offset){
 		"a seek":          func(_ *testCluster, s *Shard, first ids.Offset) { s.KeepJobsFrom(first + 1) },
 		"a longer period": func(c *testCluster, _ *Shard, _ ids.Offset) { c.setConfigs("retention.ms=-1") },

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 )
@@ -33,6 +34,7 @@ func (c *testCluster) goBack(features metadata.Features) {
 }
 
 func TestShardContinuesFromALogThatIsAheadOfTheMetadata(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, level := range []metadata.Consistency{metadata.ConsistencyQuorum, metadata.ConsistencyLeader} {
 		for _, features := range []metadata.Features{metadata.AllFeatures, metadata.AllFeatures &^ metadata.LeaseFreeReads} {
 			t.Run(fmt.Sprint(level, "/", features.Has(metadata.LeaseFreeReads)), func(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
@@ -37,6 +38,7 @@ func TestRetentionRunsDuringSlowCompaction(t *testing.T) {
 }
 
 func TestInternalLogsAreCompactedWhileATopicsCompactionIsStuck(t *testing.T) {
+	testutil.SlowWithRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		disk := vfstest.NewFault(vfstest.NewMem())
 		tb := newTestBroker(t, newStubMetadata(), disk, log.SyncNone, func(o *Options) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
@@ -49,6 +50,7 @@ func (f *crashRecordingFS) ReadDir(name string) ([]vfs.DirEntry, error) {
 }
 
 func TestCrashDuringTopicDeletionLeavesNoCorruption(t *testing.T) {
+	testutil.SlowWithRace(t)
 	f := newFixture(t, log.SyncPeriodic)
 	fs := &crashRecordingFS{Mem: f.fs}
 	f.shared.FS = fs

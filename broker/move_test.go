@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 )
@@ -15,6 +16,7 @@ func (c *testCluster) startMove(replicas ...ids.BrokerID) {
 }
 
 func TestMoveHandsOverOnceAndDeletesTheOldCopy(t *testing.T) {
+	testutil.SlowWithRace(t)
 	runClusters(t, func(t *testing.T, c *testCluster) {
 		for _, target := range [][]ids.BrokerID{{1, 2}, {3, 2}, {1, 2}, {3, 2}, {1}, {2}, {1}} {
 			before := *c.partition()

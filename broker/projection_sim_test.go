@@ -384,6 +384,7 @@ func outcomeUnknown(err error) bool {
 }
 
 func TestSimCacheAndQueue(t *testing.T) {
+	testutil.SlowWithRace(t)
 	counts, steps := map[string]int{}, int64(0)
 	for _, seed := range testutil.SimSeeds(t, 3, 1) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {

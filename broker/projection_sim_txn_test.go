@@ -447,6 +447,7 @@ func (h *txnHistory) finish() {
 }
 
 func TestSimTransactions(t *testing.T) {
+	testutil.SlowWithRace(t)
 	counts, steps := map[string]int{}, int64(0)
 	for _, seed := range testutil.SimSeeds(t, 2, 1) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {

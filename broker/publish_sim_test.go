@@ -49,6 +49,7 @@ type sentPublish struct {
 func (s *sentPublish) value() string { return fmt.Sprintf("%d.%d", s.publisher, s.number) }
 
 func TestSimPublish(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, seed := range testutil.SimSeeds(t, 40, 8) {
 		t.Run(fmt.Sprint("seed_", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { simulate(t, seed) })

@@ -10,6 +10,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
@@ -100,6 +101,7 @@ func TestLeaderWithoutPeersReportsTheCause(t *testing.T) {
 }
 
 func TestHandOverFailsNoWrite(t *testing.T) {
+	testutil.SlowWithRace(t)
 	runClusters(t, func(t *testing.T, c *testCluster) {
 		remaining := make(chan int)
 		go func() { remaining <- c.nodes[1].b.Health().HandOver(t.Context()) }()

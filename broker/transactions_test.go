@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -51,6 +52,7 @@ func (c *testCluster) losePower(rnd *rand.Rand, destroyed ids.BrokerID) {
 
 // The leader's disk is destroyed too, which proves that followers sync.
 func TestTransactionalWritesSurvivePowerFailureOfAllNodes(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, level := range []metadata.Consistency{metadata.ConsistencyQuorum, metadata.ConsistencyLeader} {
 		configure := func(t *metadata.Topic) { t.Consistency, t.KafkaSemantics = level, true }
 		runCluster(t, log.SyncPeriodic, configure, func(t *testing.T, c *testCluster) {

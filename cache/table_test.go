@@ -19,6 +19,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
@@ -146,6 +147,7 @@ func (c testTable) checkOvertakenWatchLags() {
 }
 
 func TestOperationsAndReplay(t *testing.T) {
+	testutil.SlowWithRace(t)
 	l := projectiontest.NewLog()
 	c, large := newTable(t, l, true, 1<<20), bytes.Repeat([]byte("v"), 2*maxInlineBytes)
 	for i, step := range []struct {

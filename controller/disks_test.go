@@ -185,6 +185,7 @@ func (m diskModel) rebuild(rnd *rand.Rand, lost ...ids.BrokerID) (last *placemen
 }
 
 func TestSimRebuildsAndDrainsFillNoDiskAndContinueWhenThereIsSpace(t *testing.T) {
+	testutil.SlowWithRace(t)
 	waited := 0
 	for _, seed := range testutil.SimSeeds(t, 60, 8) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
@@ -376,6 +377,7 @@ func TestRebalanceNamesTheBrokerThatItSparesForItsDisk(t *testing.T) {
 }
 
 func TestMovesFreeCriticalDisksWithoutFillingOthers(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for seed := range uint64(40) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(seed, 0))

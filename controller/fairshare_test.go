@@ -264,6 +264,7 @@ func TestShareOfMetadataMemory(t *testing.T) {
 
 // Each kind of resource is charged to its creator, also after a restart, and deleting the tenant releases all of it.
 func TestOneUserCannotExhaustMetadata(t *testing.T) {
+	testutil.SlowWithRace(t)
 	long := func(i int) string { return fmt.Sprintf("%01000d", i) }
 	for name, create := range map[string]func(tenant string, i int) metadata.Command{
 		"namespaces": func(tenant string, i int) metadata.Command {

@@ -10,10 +10,12 @@ import (
 
 	"github.com/felixlog/felix/internal/peer/peertest"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
 func TestFeedSendsLargeImageOverASlowLink(t *testing.T) {
+	testutil.SlowWithRace(t)
 	b := metadata.NewBuilder(openController(t).Image())
 	b.PutTenant(metadata.Tenant{Name: "large", DisplayName: strings.Repeat("x", 5<<20)}) // takes 21 s
 	want := b.Build(100)

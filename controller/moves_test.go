@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/controller/placement"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -54,6 +55,7 @@ func (f testFleet) converge(rnd *rand.Rand) (copies int) {
 }
 
 func TestMovesBalanceNewBrokersAndDrainThem(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for seed := range uint64(12) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			f, rnd, zoned := newTestFleet(t, 0, ""), rand.New(rand.NewPCG(seed, 0)), seed%2 == 0

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -54,6 +55,7 @@ func TestProposalsAreBatchedAndRetriedWhenStale(t *testing.T) {
 }
 
 func TestFloodOfProposalsDelaysOthersByOneCommit(t *testing.T) {
+	testutil.SlowWithRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := openController(t)
 		store := gatedStore{c.store, make(chan struct{})}

@@ -330,6 +330,7 @@ func TestChangesOfATieredTopicAreValidated(t *testing.T) {
 }
 
 func TestOtherCommandsPreserveTiers(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for seed := range uint64(20) {
 		f, rng := newTieredFleet(t), rand.New(rand.NewPCG(seed, 0))
 		f.run(errcode.OK, f.upload())

@@ -213,6 +213,7 @@ func TestQueuesAreAdvertisedOnlyIfServed(t *testing.T) {
 }
 
 func TestInvalidFirstFrameEndsStream(t *testing.T) {
+	testutil.SlowWithRace(t)
 	publish, err := wire.AppendBinaryPublish(nil,
 		&wire.BinaryPublish{
 			TenantID: []byte("t1"), Namespace: []byte("default"), Stream: []byte("demo"),

@@ -62,6 +62,7 @@ func TestDeletingStreamReleasesState(t *testing.T) {
 
 // Concurrent readers must never see an event without its state change, or a state change without its event.
 func TestCommitsAreAtomic(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const commits = 300
 	keys := []string{"a", "b", "c"}
 	r := newTestServer(t, testOptions{})

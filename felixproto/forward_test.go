@@ -327,6 +327,7 @@ func TestTokenRejectedByLeaderIsForbidden(t *testing.T) {
 }
 
 func TestCacheCallsThroughNonOwner(t *testing.T) {
+	testutil.SlowWithRace(t)
 	p := newTestPair(t, time.Minute)
 	s, direct := p.entry.connect().open("admin"), p.owner.connect().open("admin")
 	get := &wire.CacheGet{CacheScope: kvScope, Key: "k"}

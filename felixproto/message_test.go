@@ -7,9 +7,11 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestInvalidRequestsAreRejected(t *testing.T) {
+	testutil.SlowWithRace(t)
 	at := scope("demo")
 	raw := func(flags wire.Flags, payload []byte) []byte {
 		return append(wire.AppendHeader(nil, wire.Header{Flags: flags, Length: uint32(len(payload))}), payload...)

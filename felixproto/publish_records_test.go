@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func encodeRecord(r wire.Record) string { return string(wire.AppendRecord(nil, &r)[4:]) }
@@ -13,6 +14,7 @@ func wholePublish(shard uint32) *wire.BinaryPublish {
 }
 
 func TestBadRecordFailsOnlyItsPublish(t *testing.T) {
+	testutil.SlowWithRace(t)
 	r := newTestServer(t, testOptions{})
 	topic := r.createStream("demo", 2, true)
 	s := r.connect().openAs("t1", "admin", defaultFlags, defaultFeatures|wire.FeatureRecords|wire.FeatureAckOnCommit)

@@ -82,6 +82,7 @@ func TestResponseBufferIsLimitedUnderPacketLoss(t *testing.T) {
 
 // The request's memory must be released before the response's is reserved, or the response waits for its own request.
 func TestLargeRequestWithLargeResponseDoesNotDeadlock(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const size = 1 << 20
 	r := newTestServer(t, testOptions{server: func(o *Options) { o.memoryBytes = 32 << 20 }}) // 2 MiB of frame memory per connection
 	r.createStream("demo", 1, true)

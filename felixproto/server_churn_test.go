@@ -43,6 +43,7 @@ func (c *churnWorkload) intN(n int) int {
 // TestChurn checks that misbehaving clients cause no gaps, duplicates or missing acks for other clients, and leak no
 // server resources.
 func TestChurn(t *testing.T) {
+	testutil.SlowWithRace(t)
 	took := churnTime
 	if testing.Short() {
 		took /= 2

@@ -111,6 +111,7 @@ func TestStalledSubscriberGetsResumeOffset(t *testing.T) {
 
 // Large batches reach the queue's byte limit before its batch limit.
 func TestQueueByteLimit(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const n, size, maxBytes = 300, 32 << 10, 1 << 20
 	r := newTestServer(t, testOptions{server: func(o *Options) { o.QueueBytes = maxBytes }})
 	r.createStream("eph", 1, false) // ephemeral streams drop immediately
@@ -142,6 +143,7 @@ func waitForFanout(t *testing.T, r *testServer, n int) (dropped int) {
 }
 
 func TestEphemeralStreamDropsSilently(t *testing.T) {
+	testutil.SlowWithRace(t)
 	r := newTestServer(t, testOptions{})
 	r.createStream("eph", 1, false)
 	c := r.connect()

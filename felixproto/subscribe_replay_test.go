@@ -42,6 +42,7 @@ func TestReplayJoinsLive(t *testing.T) {
 // TestSlowReplay checks that a slow subscriber receives its whole replay within a memory limit while publishing
 // continues.
 func TestSlowReplay(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const before, during, size = 2000, 2000, 2000
 	r := newTestServer(t, testOptions{server: func(o *Options) { o.QueueCapacity = 4 }})
 	r.createStream("demo", 1, true)
@@ -90,6 +91,7 @@ func TestReplayLongerThanQueueLosesNothing(t *testing.T) {
 }
 
 func TestCancelledReplayIsCleanedUp(t *testing.T) {
+	testutil.SlowWithRace(t)
 	r := newTestServer(t, testOptions{})
 	r.createStream("demo", 1, true)
 	c := r.connect()

@@ -6,6 +6,7 @@ import (
 
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -58,6 +59,7 @@ func TestFramesAreEncodedOnce(t *testing.T) {
 
 // TestManySubscriptions sends each subscribe request on its own stream, as the Python client does.
 func TestManySubscriptions(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const n = 300
 	r := newTestServer(t, testOptions{})
 	r.createStream("demo", 1, true)
@@ -162,6 +164,7 @@ func TestTimestampSubscriberJoinsBusyHub(t *testing.T) {
 }
 
 func TestSubscribeBeyondClientStreamLimit(t *testing.T) {
+	testutil.SlowWithRace(t)
 	r := newTestServer(t, testOptions{})
 	r.createStream("demo", 1, true)
 	s := r.connect().open("admin")

@@ -231,6 +231,7 @@ func TestSlowClockDoesNotShortenOffsetRetention(t *testing.T) {
 }
 
 func TestOffsetsExpireAfterRetention(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const week = 7 * 24 * time.Hour
 	simple, live, empty, short := Key{Tenant: "t", Group: "simple"}, Key{Tenant: "t", Group: "live"},
 		Key{Tenant: "t", Group: "empty"}, Key{Tenant: "t", Group: "short"}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/replica/projection"
 )
 
@@ -108,6 +109,7 @@ func TestTenantWithoutUsersCannotUseUpGroups(t *testing.T) {
 }
 
 func TestOneUsersPendingCommitsLeaveCapacityForOthers(t *testing.T) {
+	testutil.SlowWithRace(t)
 	h := newHarness(t, func(o *Options) { o.OffsetMemory = budget.New(32 << 20) })
 	commit := func(user string, repeats int) <-chan error {
 		result := make(chan error, 1)
@@ -162,6 +164,7 @@ func TestTransactionCountsAGroupThatWasDeletedMeanwhile(t *testing.T) {
 }
 
 func TestManyUsersOfOneTenantCannotFillTheCommitQueue(t *testing.T) {
+	testutil.SlowWithRace(t)
 	h := newHarness(t, func(o *Options) { o.OffsetMemory = budget.New(32 << 20) })
 	h.log(testKey).Pause()
 	defer h.log(testKey).Resume()

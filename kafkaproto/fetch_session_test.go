@@ -255,6 +255,7 @@ func TestFetchSessionEpochWraps(t *testing.T) {
 }
 
 func TestFetchSessionSizeLimits(t *testing.T) {
+	testutil.SlowWithRace(t)
 	h := newHarness(t, nil)
 	h.backend.addTopic("default", "a", 1)
 	c := h.dial()

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/kafkaproto/internal/wire"
 )
 
@@ -68,6 +69,7 @@ func kmsgDecodedAPIs() []*api {
 }
 
 func TestSchemasMatchKmsg(t *testing.T) {
+	testutil.SlowWithRace(t)
 	r := rand.New(rand.NewPCG(1, 2))
 	for _, a := range kmsgDecodedAPIs() {
 		for version := a.min; version <= a.max; version++ {

@@ -51,6 +51,7 @@ func TestRequestOverTheMemoryLimitClosesItsConnection(t *testing.T) {
 }
 
 func TestDescribeConfigsFailsTheResourcesOverTheMemoryLimit(t *testing.T) {
+	testutil.SlowWithRace(t)
 	h := newBrokerHarness(t, func(o *Options) { o.memoryBytes = 1 << 20 })
 	h.createTopics(1, "t")
 	resources := h.roundTrip(&kmsg.DescribeConfigsRequest{

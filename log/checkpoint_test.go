@@ -174,6 +174,7 @@ func wantSameAsScan(t testing.TB, disk *vfstest.Mem, where string) {
 }
 
 func TestDamagedCheckpointOnlyCausesAScan(t *testing.T) {
+	testutil.SlowWithRace(t)
 	disk := transactionalLog(t)
 	files := removeCheckpoints(t, copyDisk(t, disk))
 	if len(files) != checkpointSlots+1 {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
@@ -26,6 +27,7 @@ func openMany(t *testing.T, e *env, n int) (logs []*Log) {
 }
 
 func TestRecoveryOfANodeReadsALimitedAmount(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const limit, batchBytes = 1600 << 10, 4 << 10
 	wideIndex := withConfig(func(c *Config) { c.IndexIntervalBytes = DefaultIndexIntervalBytes })
 	for count, mode := range map[int]SyncMode{1: SyncPeriodic, 3: SyncOnCommit, 150: SyncPeriodic, 151: SyncNone} {

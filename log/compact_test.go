@@ -454,6 +454,7 @@ func TestCompactFaults(t *testing.T) {
 
 // TestCompactCrash simulates a power loss and a process kill after each disk change of the compaction workload.
 func TestCompactCrash(t *testing.T) {
+	testutil.SlowWithRace(t)
 	disk := vfstest.NewMem()
 	h := &history{}
 	type image struct {

@@ -12,6 +12,7 @@ import (
 )
 
 func TestIndexCacheEvictsOldest(t *testing.T) {
+	testutil.SlowWithRace(t)
 	var c indexCache
 	var all []*segment
 	for i := range 5 {

@@ -359,6 +359,7 @@ func TestOpenFailsIfSyncedLogIsMissing(t *testing.T) {
 
 // TestVerifyAllOnOpen checks that the option detects corruption in a sealed segment.
 func TestVerifyAllOnOpen(t *testing.T) {
+	testutil.SlowWithRace(t)
 	disk, want := multiSegmentLog(t, false)
 	l := newEnv(t, copyDisk(t, disk), withShared(func(s *Shared) { s.VerifyAllOnOpen = true })).open()
 	wantBatches(t, mustReadAll(t, l, 0), want)

@@ -16,6 +16,7 @@ import (
 )
 
 func TestReleaseSyncsEachSegmentOnceOrAllWithOneSyncfs(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for logs, want := range map[int]syncCounts{syncfsThreshold - 1: {segments: syncfsThreshold - 1, rounds: 1}, syncfsThreshold: {volumes: 1, rounds: 1}} {
 		r := newRedoNode(t, logs)
 		for i := range logs {
@@ -72,6 +73,7 @@ func (r *redoNode) expectKept() {
 }
 
 func TestFailedWriteBackStopsItsLogAndKeepsItsEntries(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for name, notice := range map[string]func(*redoNode){
 		"release":     func(*redoNode) {},
 		"direct sync": func(r *redoNode) { _ = r.logs[0].forceSync() },
@@ -156,6 +158,7 @@ func TestNextOpenWritesTheEntriesOfAFailedLog(t *testing.T) {
 }
 
 func TestEntriesOfAFailedLogStayWhileTheyCannotBeKept(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for name, rule := range map[string]vfstest.Rule{
 		"no space":   failCalls(vfstest.OpWrite, "redo.tmp", syscall.ENOSPC),
 		"unreadable": failCalls(vfstest.OpRead, "redo.", syscall.EIO),
@@ -212,6 +215,7 @@ func TestDroppedAndDeletedLogsCloseTheirFilesAtOnce(t *testing.T) {
 }
 
 func TestTruncatedRecordsDoNotReturn(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for name, before := range map[string]func(*redoNode){
 		"held":            func(*redoNode) {},
 		"synced directly": func(r *redoNode) { testutil.Must(t, r.logs[0].forceSync()) },
@@ -260,6 +264,7 @@ func TestTruncationFailsIfWhatItKeepsCannotBeSynced(t *testing.T) {
 
 // The clock stands still, so the new segment has the identity of the old one.
 func TestLogThatIsResetOrDroppedWithinAMillisecondStaysEmpty(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for name, reset := range map[string]func(*redoNode){
 		"reset":    func(r *redoNode) { testutil.Must(t, r.logs[0].Reset(EmptyStartState())) },
 		"preserve": func(r *redoNode) { testutil.Must(t, r.logs[0].PreserveAndReset(EmptyStartState())) },
@@ -360,6 +365,7 @@ func TestCheckpointsAndCleanClosesDoNotDependOnTheRedoLog(t *testing.T) {
 }
 
 func TestCleanStopReleasesOnceAndLeavesNoRedoLog(t *testing.T) {
+	testutil.SlowWithRace(t)
 	r := newRedoNode(t, 70)
 	for i := range r.logs {
 		r.commitInRounds(i, 1)
@@ -410,6 +416,7 @@ func TestDeletedValuesLeaveTheRedoLogWithinTwoMinutesUnderAnyLoad(t *testing.T) 
 }
 
 func TestReleaseSpreadsItsSyncsUnlessTheRedoLogIsFull(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, fills := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRedoNode(t, 300, withRounds(200<<10))

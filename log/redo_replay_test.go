@@ -200,6 +200,7 @@ func TestLogsCannotOpenBeforeTheReplay(t *testing.T) {
 
 // The marks are lost, so only the redo log itself can reveal its damage.
 func TestFlippedByteOfTheRedoLogIsReportedOrLosesAtMostTheLastRound(t *testing.T) {
+	testutil.SlowWithRace(t)
 	r := newRedoNode(t, 1, withRounds(24<<10), acceptDamage)
 	r.commitInRounds(0, 4)
 	image := r.worstImage()

@@ -17,6 +17,7 @@ import (
 )
 
 func TestOneRoundMakesManyLogsDurable(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for name, sync := range map[string]func(*redoNode){
 		"periodic": func(r *redoNode) { r.shared.Syncer.syncDirty() },
 		"requested": func(r *redoNode) {
@@ -83,6 +84,7 @@ func TestPassThatNeedsSyncfsRunsNoRound(t *testing.T) {
 }
 
 func TestLargePassTakesSeveralRounds(t *testing.T) {
+	testutil.SlowWithRace(t)
 	r := newRedoNode(t, 20)
 	for i := range r.logs {
 		r.add(i, batchSpec{size: maxEntryBytes - 100})
@@ -95,6 +97,7 @@ func TestLargePassTakesSeveralRounds(t *testing.T) {
 
 // Each case differs in one thing from a commit that takes a round.
 func TestSyncIsDirectWhenARoundWouldNotDo(t *testing.T) {
+	testutil.SlowWithRace(t)
 	space := &vfs.Space{}
 	failRound := func(kind vfstest.OpKind, err error) func(*redoNode) {
 		return func(r *redoNode) { r.disk.Add(failCalls(kind, "redo.", err)) }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -147,6 +148,7 @@ func (f *regionFixture) wantCorruptionFound() {
 }
 
 func TestRegionsMatchCopiedReads(t *testing.T) {
+	testutil.SlowWithRace(t)
 	f, rng := newRegionFixture(t), rand.New(rand.NewPCG(1, 2))
 	epochStarts := []ids.Offset{0}
 	for i := range 600 {

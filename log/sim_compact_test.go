@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -29,6 +30,7 @@ type compactionSim struct {
 }
 
 func TestSimCompacted(t *testing.T) {
+	testutil.SlowWithRace(t)
 	seed := uint64(envInt("FELIX_SIM_SEED", 1))
 	steps := envInt("FELIX_SIM_STEPS", 1500)
 	for run := range uint64(4) {

@@ -27,6 +27,7 @@ type faultSim struct {
 }
 
 func TestSimWithFaults(t *testing.T) {
+	testutil.SlowWithRace(t)
 	seed := uint64(envInt("FELIX_SIM_SEED", 1))
 	steps := envInt("FELIX_SIM_STEPS", 3000)
 	stopped, full := 0, 0

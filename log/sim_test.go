@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -22,6 +23,7 @@ func envInt(name string, fallback int) int {
 
 // TestSimAgainstModel performs random operations, restarts and crashes, and compares the log with a reference model.
 func TestSimAgainstModel(t *testing.T) {
+	testutil.SlowWithRace(t)
 	seed := uint64(envInt("FELIX_SIM_SEED", 1))
 	steps := envInt("FELIX_SIM_STEPS", 4000)
 	for run := range uint64(6) {

@@ -18,6 +18,7 @@ import (
 	"github.com/felixlog/felix/groups/schedule"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/mirror/mirrortypes"
 )
@@ -115,6 +116,7 @@ func (f *fixture) expectScheduleFindings(stop mirrortypes.Stop, texts ...string)
 }
 
 func TestPromotionWaitsUntilTheSchedulesAreComplete(t *testing.T) {
+	testutil.SlowWithRace(t)
 	type response = kmsg.DescribeConfigsResponse
 	failWith := func(code *kerr.Error) func(*scheduleSides) {
 		return func(s *scheduleSides) { s.alter = func(r *response) { r.Resources[0].ErrorCode = code.Code } }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/replica"
@@ -125,6 +126,7 @@ func TestAcceptLossIgnoresOffsetsThatWereDeletedMeanwhile(t *testing.T) {
 }
 
 func TestFailedRequestNeverMakesAcceptLossGiveUpOtherRecords(t *testing.T) {
+	testutil.SlowWithRace(t)
 	accept := func(f repairFixture, lost Range) {
 		f.failEachRequest(func() error { return f.acceptLoss(lost) }, func(err error) bool {
 			// The store's own message can name accounts and hosts.
@@ -244,6 +246,7 @@ func withLargeObject(t *testing.T, timestamps [8]int64, test func(t *testing.T, 
 }
 
 func TestOnlyTheCorruptChunksOfAnObjectAreGivenUp(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for name, chunks := range map[string][]int{"middle": {2, 1}, "ends": {3, 0}} {
 		withLargeObject(t, [8]int64{}, func(t *testing.T, f repairFixture) {
 			object, bytes := f.objectAt(0, recordsSuffix), f.tier().Bytes

@@ -462,6 +462,7 @@ func bytesPerUpload(t testing.TB, objects int) float64 {
 }
 
 func TestUploadWritesLittleManifestAtAnyAge(t *testing.T) {
+	testutil.SlowWithRace(t)
 	// Just below a power of the page size, the head has the most references.
 	young, old := bytesPerUpload(t, 100), bytesPerUpload(t, defaultPageEntries*defaultPageEntries*defaultPageEntries-100)
 	if old > 10*young {

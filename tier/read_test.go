@@ -140,6 +140,7 @@ func TestThousandReadersStayWithinTheLimitsOfTheCache(t *testing.T) {
 }
 
 func TestSequentialReaderGetsChunksInAdvanceWithinTheRateLimit(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, c := range []struct {
 		rate     int64
 		min, max time.Duration
@@ -196,6 +197,7 @@ func TestCachedChunkIsNotHiddenByOneThatItOverlaps(t *testing.T) {
 }
 
 func TestReaderOfManyRangesDownloadsLittleMoreThanItReads(t *testing.T) {
+	testutil.SlowWithRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		const ranges, objectsPerRange = 12, 5 // one chunk of each range fits into the cache, but two do not
 		f := newReadFixture(t, ranges*objectsPerRange, 0)
@@ -423,6 +425,7 @@ func TestLookupsByTimeFindTheFirstMatchAmongTheRecordsThatRemain(t *testing.T) {
 }
 
 func TestLookupsByTimeInALargeObjectReadOnlyTheChunksThatCanMatch(t *testing.T) {
+	testutil.SlowWithRace(t)
 	timestamps := [8]int64{1, 2, 6, 3, 5, 1, 4, 2}
 	withLargeObject(t, timestamps, func(t *testing.T, f repairFixture) {
 		lookUp := func(ts int64, want ids.Offset) {
@@ -555,6 +558,7 @@ func TestLargestTimestampNeedsNoPageThatCannotChangeIt(t *testing.T) {
 }
 
 func TestLargestTimestampNeedsNoRecordsThatAreAllOlderThanALocalOne(t *testing.T) {
+	testutil.SlowWithRace(t)
 	withLargeObject(t, [8]int64{1, 2, 6, 3, 5, 1, 5, 2}, func(t *testing.T, f repairFixture) {
 		const local = 2 * segmentTimeStep
 		f.appendTimestamps(1, 6)

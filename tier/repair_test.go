@@ -14,6 +14,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
@@ -188,6 +189,7 @@ func (f repairFixture) failEachRequest(operation func() error, isExpected func(e
 }
 
 func TestRepairRestoresAllRecordsAndUploadsOnlyThoseThatTheStoreLacks(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for name, c := range map[string]struct {
 		damage  func(f repairFixture)
 		offsets Range

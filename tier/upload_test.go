@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
@@ -313,6 +314,7 @@ func (f *nodeFixture) produceMebibytes(n int) {
 }
 
 func TestLargeBacklogIsCommittedInPartsSoThatItsSegmentsCanLeaveTheDisk(t *testing.T) {
+	testutil.SlowWithRace(t)
 	withNodeOptions(t, fixtureOptions{segmentBytes: 3 << 20}, func(t *testing.T, f *nodeFixture) {
 		var ends []ids.Offset
 		f.onTierUpdate(func(next metadata.Tier, do func() metadata.Result) (metadata.Result, error) {

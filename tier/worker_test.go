@@ -14,6 +14,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
@@ -473,6 +474,7 @@ func TestAuditInSeveralStepsReportsDamageThroughoutButNoPastFailure(t *testing.T
 }
 
 func TestLargeShardIsAuditedInFullOnlyForAReason(t *testing.T) {
+	testutil.SlowWithRace(t)
 	withNodeOptions(t, fixtureOptions{segmentBytes: 2 * recordBytes}, func(t *testing.T, f *nodeFixture) {
 		f.produce(maxExpiredEntries + 50)
 		f.sleep(2 * settleTime)

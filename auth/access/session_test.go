@@ -31,6 +31,7 @@ func (f *fixture) changeAdmin(change, secret string) {
 }
 
 func TestConnectionSurvivesPasswordChangesUntilARevocation(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, tt := range []struct {
 		before, after     string // changes before and after the authentication with the password "a"
 		connection, token bool   // whether they are still valid

@@ -12,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -68,6 +69,7 @@ func (g *group) expectContradicted(id ids.NodeID, want string) {
 }
 
 func TestContradictedMemberStopsAndKeepsItsLog(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for name, tc := range map[string]struct {
 		lost, outdated int    // entries before a snapshot in each history
 		want           string // empty if either of two checks may come first
@@ -163,6 +165,7 @@ func TestContradictedMemberRejoinsWithoutItsLog(t *testing.T) {
 }
 
 func TestMemberThatWasAwayAcceptsASnapshotWithoutADeletedTopic(t *testing.T) {
+	testutil.SlowWithRace(t)
 	withGroup(t, func(_ *testing.T, g *group) {
 		g.propose("n1", metadata.RegisterNode{ID: "n1"})
 		id := g.createTopic("n3", "deleted")
@@ -214,6 +217,7 @@ func TestOnlyACurrentLeaderContradictsAndOnlyAppliedEntries(t *testing.T) {
 
 // A leader repeats a request whose response was lost.
 func TestMemberAcceptsTheFirstEntryAfterItsSnapshotTwice(t *testing.T) {
+	testutil.SlowWithRace(t)
 	withGroup(t, func(t *testing.T, g *group) {
 		g.kill("n3")
 		g.compact("n1", 2*keptEntries)

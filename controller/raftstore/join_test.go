@@ -16,6 +16,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/peer/peertest"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestStandaloneGrowsAndShrinks(t *testing.T) {
@@ -199,6 +200,7 @@ func (g *group) recoverFrom(id ids.NodeID) {
 }
 
 func TestTwoWipedMembersWaitForRecovery(t *testing.T) {
+	testutil.SlowWithRace(t)
 	withGroup(t, func(t *testing.T, g *group) {
 		g.propose("n3", increment)
 		g.wipe("n1")

@@ -15,6 +15,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer/peertest"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -166,6 +167,7 @@ func TestLeaderWhoseLargeMessagesAreLostIsReplaced(t *testing.T) {
 }
 
 func TestMemberCatchesUpOnLargeEntriesOverASlowLink(t *testing.T) {
+	testutil.SlowWithRace(t)
 	withSeeds(t, func(t *testing.T, g *group) {
 		g.launch("n1", peertest.LimitRate(250_000))
 		g.start("n1", "n2", "n3")

@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -101,6 +102,7 @@ func TestCancelRejectsBadRequests(t *testing.T) {
 }
 
 func TestCancellationsLeaveMemoryForThePollsThatFreeThem(t *testing.T) {
+	testutil.SlowWithRace(t)
 	run(t, Options{Memory: budget.New(256 << 10)}, 6000, func(ctx context.Context, h *harness) {
 		h.configure(metadata.QueueOrder, metadata.OrderNone)
 		next := ids.Offset(1)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
 )
@@ -140,6 +141,7 @@ func TestCopyOfAnOrderedQueueKeepsTheOrderOfEachKey(t *testing.T) {
 }
 
 func TestCopyTransfersAndWritesOnlyChanges(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const reminders = 5000
 	run(t, Options{}, 0, func(ctx context.Context, h *harness) {
 		h.schedule(slices.Repeat([]string{in(time.Hour)}, reminders)...)
@@ -329,6 +331,7 @@ func (h *harness) changeRandomly(r *rand.Rand, mayRewind bool) {
 }
 
 func TestInterruptedCopyLosesNoJobAndConverges(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for seed := range uint64(24) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			run(t, Options{MaxAttempts: 3}, 1, func(_ context.Context, h *harness) {

@@ -14,6 +14,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
@@ -278,6 +279,7 @@ func TestCopyHasOnlyTheFailedRecordsOfABatch(t *testing.T) {
 
 // The process has one reader for such batches, which a poll or a consumer may need next.
 func TestCopyFromAHugeBatchReleasesItsReader(t *testing.T) {
+	testutil.SlowWithRace(t)
 	opts := Options{MaxDecodedBytes: 2 * recordbatch.DefaultMaxDecodedBytes}
 	runCopying(t, opts, 0, func(_ context.Context, h *harness, topic *deadLetterTopic) {
 		h.publishValues(recordbatch.CodecSnappy, make([]byte, recordbatch.DefaultMaxDecodedBytes+1), nil, nil)

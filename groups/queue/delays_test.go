@@ -10,6 +10,7 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -70,6 +71,7 @@ func TestNackDelayCountsFromTheLatestClock(t *testing.T) {
 }
 
 func TestBacklogOfDelayedJobsStaysSmallWhenItIsDue(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const jobs = maxWithheldRecords + 100
 	run(t, Options{Memory: budget.New(1 << 30)}, 0, func(ctx context.Context, h *harness) {
 		h.schedule(append(slices.Repeat([]string{in(time.Minute)}, jobs), "")...)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
@@ -21,6 +22,7 @@ func liveHeapBytes() int64 {
 }
 
 func TestFinishedJobsFreeTheirMemory(t *testing.T) {
+	testutil.SlowWithRace(t)
 	run(t, Options{}, 0, func(ctx context.Context, h *harness) {
 		const jobs = 100_000
 		var retained int64

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -171,6 +172,7 @@ func TestEveryChangeOfAClaimIsCarriedOver(t *testing.T) {
 }
 
 func TestShareConsumerKeepsItsKeyThroughAnyNumberOfPlannedMoves(t *testing.T) {
+	testutil.SlowWithRace(t)
 	runOrdered(t, Options{MaxAttempts: 1}, "a a", func(_ context.Context, h *harness) {
 		h.wantPoll(asSession(1, 9), "0/1")
 		for move := 1; move <= maxRefunds+2; move++ {

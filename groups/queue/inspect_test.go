@@ -9,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 )
@@ -128,6 +129,7 @@ func TestNewLeaderDoesNotReportUnconfirmedRecordsAsFinished(t *testing.T) {
 }
 
 func TestPageExaminesALimitedPartOfABacklog(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Run("records", func(t *testing.T) {
 		run(t, Options{}, 0, func(_ context.Context, h *harness) {
 			for range 20 {

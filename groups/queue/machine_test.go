@@ -12,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
@@ -251,6 +252,7 @@ func TestCancelledHandoverEndsWithoutARequest(t *testing.T) {
 
 // A batch is replicated and replayed as a whole, so its size must not grow with the number of jobs.
 func TestBulkChangesAreWrittenInBatchesOfLimitedSize(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const jobs, maxBatchBytes = 4200, 1 << 20
 	claimAll := func(ctx context.Context, h *harness) {
 		h.publishKeys(strings.Repeat("- ", jobs))

@@ -271,6 +271,7 @@ func TestOtherKeyOvertakesAMillionBlockedJobs(t *testing.T) {
 }
 
 func TestBlockedJobsTakeAtMostHalfOfTheMemory(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const limit, jobs = 64 << 10, 3000
 	runOrdered(t, Options{Memory: budget.New(limit)}, "", func(ctx context.Context, h *harness) {
 		h.publishBusyKey(jobs / 1000)

@@ -63,6 +63,7 @@ func TestOrderedCrashSimulation(t *testing.T) { simulate(t, true, false) }
 // TestSimRetentionDeletesNoUnfinishedJob also lets every record below the floor expire, and checks that none of them is
 // delivered or copied afterwards, also not by a later leader.
 func TestSimRetentionDeletesNoUnfinishedJob(t *testing.T) {
+	testutil.SlowWithRace(t)
 	simulate(t, false, true)
 	simulate(t, true, true)
 }

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func mustCompile(t *testing.T, expression, zone string) calendar {
@@ -63,6 +65,7 @@ func TestCronFollowsChangesOfTheClocks(t *testing.T) {
 }
 
 func TestSkippedTimesAreThoseThatWouldHaveTicked(t *testing.T) {
+	testutil.SlowWithRace(t)
 	random := rand.New(rand.NewPCG(1, 2))
 	for zone, changes := range map[string][]string{
 		"Europe/Berlin": {"2027-03-28", "2027-10-31", "2040-12-31"}, "Australia/Lord_Howe": {"2027-04-03", "2027-10-02"},

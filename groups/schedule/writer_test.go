@@ -12,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/groups/schedule"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 )
@@ -153,6 +154,7 @@ func TestSchedulePausesWhileItsAuthorMayNotWrite(t *testing.T) {
 }
 
 func TestManyTicksShareBatchesWithinTheTopicsLimit(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, limit := range []int{1 << 20, 2000} {
 		run(t, func(h *harness) {
 			const count = 5000 // more than one step

@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer/peertest"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 type testResult struct {
@@ -62,6 +63,7 @@ func TestValuesRoundTrip(t *testing.T) {
 }
 
 func TestMessageWithTooManyElementsIsRejectedBeforeDecoding(t *testing.T) {
+	testutil.SlowWithRace(t)
 	flood := bytes.Repeat([]byte{0x0a, 0}, maxElements+1)
 	var err error
 	if allocs := testing.AllocsPerRun(1, func() { _, err = resultsCodec.Decode(flood) }); err == nil || allocs > 100 {

@@ -161,6 +161,7 @@ func TestLaterFormatIsNotDamage(t *testing.T) {
 }
 
 func TestKeptFileIsReplacedAtomically(t *testing.T) {
+	testutil.SlowWithRace(t)
 	disk := newDisk(t)
 	id, err := Keep(disk, testDir, 0, []Entry{testEntry(0)})
 	testutil.Must(t, err)

@@ -160,6 +160,7 @@ func expectRange(t *testing.T, c *Contents, from, end int) {
 }
 
 func TestCrashAfterEveryCallLosesNoRoundAndLooksLikeNoDamage(t *testing.T) {
+	testutil.SlowWithRace(t)
 	disk := newDisk(t)
 	w := create(t, disk, 40)
 	from, end, rnd := 0, 0, rand.New(rand.NewPCG(1, 2))
@@ -172,6 +173,7 @@ func TestCrashAfterEveryCallLosesNoRoundAndLooksLikeNoDamage(t *testing.T) {
 }
 
 func TestEveryFailedCallStopsTheWriter(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for n := int64(1); ; n++ {
 		disk := newDisk(t)
 		faulty := vfstest.NewFault(disk)

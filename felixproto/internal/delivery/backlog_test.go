@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // A delayed hub offers far more batches at once than the queue holds.
@@ -42,6 +43,7 @@ func TestBacklogIsDroppedAfterTheStallWindow(t *testing.T) {
 // The client stalls during catch-up and loses its backlog. Its queue then overflows again before it has finished the
 // page it stalled on. The dropped records must stay dropped, and later records must arrive exactly once.
 func TestFallingBehindTwice(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		const size = 2 * clientWindow
 		f := newFixture(t, true, 1)
