@@ -30,7 +30,8 @@ JOBS        ?= $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
 # accesses that are not synchronised.
 RACETEST     = $(LESS_GC) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO) test $(TESTFLAGS) -race -cpu 1
 RUN         ?= .
-PKGS        ?= ./...
+# The longest packages come first, so that they do not run alone at the end.
+PKGS        ?= ./server ./cmd/felixctl/internal/ctl ./...
 
 FUZZTIME    ?= 10s
 SEED        ?= 1

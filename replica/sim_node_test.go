@@ -68,6 +68,9 @@ const (
 	wipeDisk
 )
 
+// lapTicks is the length of a lap of the redo log.
+const lapTicks = 40
+
 var simMetrics = log.NewMetrics(nil)
 
 func (n *simNode) registration(fate diskFate) metadata.RegisterNode {
@@ -198,7 +201,7 @@ func (p *simProcess) tick() {
 	p.reportLoad()
 	p.manager.Tick()
 	p.shared.Syncer.RunQueued()
-	if p.ticks%50 == 0 {
+	if p.ticks%lapTicks == 0 {
 		p.shared.Syncer.EndLap()
 	}
 	if len(s.models) > 0 && s.chance(30) {

@@ -51,5 +51,10 @@ func generate(path string) error {
 	if resp.Error != nil {
 		return errors.New(resp.GetError())
 	}
-	return os.WriteFile(filepath.Join(root, resp.File[0].GetName()), []byte(resp.File[0].GetContent()), 0o644)
+	name, content := filepath.Join(root, resp.File[0].GetName()), resp.File[0].GetContent()
+	// Rewriting an unchanged file would disturb a build that is reading it, and discard cached test results.
+	if old, err := os.ReadFile(name); err == nil && string(old) == content {
+		return nil
+	}
+	return os.WriteFile(name, []byte(content), 0o644)
 }
