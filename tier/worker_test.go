@@ -410,6 +410,9 @@ func TestDamageLeavesTheStatusSoonAfterItHasEnded(t *testing.T) {
 		"a reader gets past it": func(f *nodeFixture, putBack func()) {
 			putBack()
 			f.settle()
+			// The reader retries its own offset. From an earlier one, a download in advance could get there first.
+			_, err := f.consume(10)
+			must(f.t, err)
 			f.expectRecords(0, 35)
 		},
 		"a check finds none": func(f *nodeFixture, putBack func()) {
