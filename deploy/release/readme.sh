@@ -25,7 +25,7 @@ link that signs you in to the console. Ctrl-C stops it. You can also [run a cont
 END
   sed -e '1,/Ctrl-C stops it\.$/d' -e '/^## Run in a container$/,/^## How Felix compares$/{/^## How/!d;}' README.md | tail -n +2
 } | sed -E \
-  -e 's,^bin/felixctl ,./felixctl ,' \
+  -e 's,^( *)bin/felixctl ,\1./felixctl ,' \
   -e 's,^make cluster ,./felix cluster ,' \
   -e 's,\) adds consumer,) needs a clone of the repository. It adds consumer,' \
   -e '/^- No binaries or images are published yet/d' \
