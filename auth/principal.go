@@ -21,14 +21,8 @@ func GroupSubject(issuer, group string) string { return "group:" + issuer + "#" 
 
 // IsPrincipal reports whether subject has the form of a user, of an external principal or of a provider's group.
 func IsPrincipal(subject string) bool {
-	return IsExternalPrincipal(subject) || strings.HasPrefix(subject, metadata.UserPrefix) ||
+	return metadata.IsExternalPrincipal(subject) || strings.HasPrefix(subject, metadata.UserPrefix) ||
 		strings.HasPrefix(subject, "group:")
-}
-
-// IsExternalPrincipal reports whether subject has the form of a result of ExternalPrincipal.
-func IsExternalPrincipal(subject string) bool {
-	digest, err := hex.DecodeString(subject)
-	return err == nil && len(digest) == sha256.Size
 }
 
 // TenantAdminPermissions returns the permissions to manage a tenant, its data and its access rules.

@@ -39,14 +39,14 @@ func (a *deltaApplier) updateIdentities(d *metadatapb.Delta) {
 func encodeUser(u *metadata.User) *metadatapb.User {
 	return &metadatapb.User{
 		Tenant: u.Tenant, Name: u.Name, Credentials: convert(u.Credentials, encodeCredential), Owner: u.Owner,
-		SessionEpoch: u.SessionEpoch, Retained: u.Retained,
+		SessionEpoch: u.SessionEpoch, Retained: u.Retained, Incarnation: u.Incarnation,
 	}
 }
 
 func (a *deltaApplier) user(u *metadatapb.User) *metadata.User {
 	return &metadata.User{
 		Tenant: u.Tenant, Name: u.Name, Credentials: convert(u.Credentials, a.credential), Owner: u.Owner,
-		SessionEpoch: u.SessionEpoch, Retained: u.Retained,
+		SessionEpoch: u.SessionEpoch, Retained: u.Retained, Incarnation: u.Incarnation,
 	}
 }
 

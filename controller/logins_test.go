@@ -255,12 +255,15 @@ func TestRepeatsDoNotMoveTheTimeOfARevocation(t *testing.T) {
 	}
 }
 
-func TestRevocationDeletesExpiredOnesExceptThoseOfUsers(t *testing.T) {
+func TestRevocationDeletesExpiredOnesExceptThoseOfUsersSubjectsAndIssuers(t *testing.T) {
 	f := newLoginFleet(t)
+	subject, issuer := strings.Repeat("ab", 32), metadata.IssuerRevocationName("https://old.example")
+	f.run(errcode.OK, revoke(subject, 99))
+	f.run(errcode.OK, revoke(issuer, 99))
 	f.run(errcode.OK, revoke("expired", 99))
 	f.run(errcode.OK, revoke("user:old", 99))
 	f.run(errcode.OK, revoke("recent", 100))
 	const now = 100 + metadata.RevocationSeconds
 	f.run(errcode.OK, revoke("alice", now))
-	f.expectRevocations(map[string]int64{"user:old": 99, "recent": 100, "alice": now})
+	f.expectRevocations(map[string]int64{"user:old": 99, subject: 99, issuer: 99, "recent": 100, "alice": now})
 }

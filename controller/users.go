@@ -119,9 +119,17 @@ func putUser(b *metadata.Builder, u *metadata.User) error {
 	if err := cmp.Or(checkUserName(u.Name), checkCredentials(u)); err != nil {
 		return err
 	}
-	// An existing user's size does not depend on its credentials, so it can change them even at the limit.
-	if err := checkRuleBytes(b.Current(), u.Bytes()); err != nil && b.Current().User(u.Tenant, u.Name) == nil {
+	if old := b.Current().User(u.Tenant, u.Name); old != nil {
+		// Its size does not depend on its credentials, so it can change them even at the limit.
+		u.Incarnation = old.Incarnation
+		b.PutUser(u)
+		return nil
+	}
+	if err := checkRuleBytes(b.Current(), u.Bytes()); err != nil {
 		return err
+	}
+	if b.Current().MetadataVersion() >= metadata.MetadataV4 {
+		u.Incarnation = u.SessionEpoch // the first epoch derives from random IDs
 	}
 	b.PutUser(u)
 	return nil

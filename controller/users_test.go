@@ -6,7 +6,10 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -315,5 +318,15 @@ func TestDeletedUserLosesItsRulesExceptDenials(t *testing.T) {
 	bobsRole := metadata.Grouping{Tenant: "default", User: "user:bob", Role: "role:r"}
 	if f.image.GroupingCount() != 1 || !f.image.HasGrouping(bobsRole) {
 		t.Errorf("%d role assignments are left, want only bob's", f.image.GroupingCount())
+	}
+}
+
+func TestFormatOfAUsersIncarnation(t *testing.T) {
+	want := fullSnapshot()
+	want.MetadataVersion, want.Users[0].Incarnation = 4, "incarnation"
+	image, err := DecodeSnapshot(testutil.Fixture(t, "snapshot-v4-user", EncodeSnapshot(imageOfDelta(t, want))), nil)
+	testutil.Must(t, err)
+	if got := newDelta(nil, image).Users[0]; !proto.Equal(got, want.Users[0]) {
+		t.Errorf("got  %v\nwant %v", got, want.Users[0])
 	}
 }

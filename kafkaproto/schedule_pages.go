@@ -36,6 +36,7 @@ type schedulePager struct {
 func (p *schedulePager) describe(
 	c *call, t *metadata.Topic, names []string,
 ) (configs []kmsg.DescribeConfigsResponseResourceConfig, _ error) {
+	wantsPauses := slices.Contains(names, metadata.ConfigSchedulePauses)
 	for _, name := range names {
 		text, isQuery := strings.CutPrefix(name, metadata.ConfigSchedules+".")
 		// A response without a page and without an error tells the mirror that the topic cannot have schedules.
@@ -50,6 +51,7 @@ func (p *schedulePager) describe(
 		if err != nil {
 			return nil, err
 		}
+		query.Pauses = wantsPauses
 		if err := p.admit(c, query); err != nil {
 			return nil, err
 		}

@@ -76,6 +76,9 @@ type User struct {
 	// repeats. Retained lists the IDs of the credentials that the user had when the epoch began.
 	SessionEpoch string   `rpc:"-"`
 	Retained     []string `rpc:"-"`
+	// Incarnation distinguishes the user from an earlier one of the same name. It is empty if the user was created before
+	// metadata version 4.
+	Incarnation string `rpc:"-"`
 
 	Owner string `rpc:"-"` // see Builder.ActAs
 }

@@ -241,11 +241,15 @@ func (t *tracker) copyFromLeader(ctx context.Context, control *client, leader in
 // copyPages reads and applies the next page of each copy, and sets its error.
 func (t *tracker) copyPages(ctx context.Context, control *client, leader int32, copies []*scheduleCopy, maxBytes int) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
+	storesPauses := t.opts.Controller.Image().MetadataVersion() >= metadata.MetadataV4
 	for _, c := range copies {
 		query := schedule.PageQuery{Since: c.checkpoint, MaxBytes: maxBytes}
+		names := []string{metadata.ConfigSchedules + "." + query.Text()}
+		if storesPauses {
+			names = append(names, metadata.ConfigSchedulePauses)
+		}
 		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
-			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: c.topic.FullName(),
-			ConfigNames: []string{metadata.ConfigSchedules + "." + query.Text()},
+			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: c.topic.FullName(), ConfigNames: names,
 		})
 	}
 	asked := t.opts.Now()

@@ -58,7 +58,7 @@ func (s *scheduleSides) encodedPage() *string {
 
 func (s *scheduleSides) respond(req kmsg.Request, next func() kmsg.Response) kmsg.Response {
 	describe, ok := req.(*kmsg.DescribeConfigsRequest)
-	if !ok || len(describe.Resources[0].ConfigNames) != 1 {
+	if !ok || len(describe.Resources[0].ConfigNames) == 0 {
 		return next()
 	}
 	name := describe.Resources[0].ConfigNames[0]

@@ -48,20 +48,3 @@ func (s *Service) ReleaseSchedules(ctx context.Context, shard ids.ShardID, r *bu
 		func(m *machine) []string { return m.schedules.Owned(r) },
 		func(m *machine, _ *projection.Tx, name string) { m.schedules.Release(name, r) })
 }
-
-// ReleaseScheduleAuthors lets a shard's schedules with one of the given schedule.Author.Access values tick without a
-// check of their author, and waits for the commit. It returns the other values that the shard's schedules have.
-func (s *Service) ReleaseScheduleAuthors(
-	ctx context.Context, shard ids.ShardID, accesses []string,
-) (others []string, _ error) {
-	if s.schedules == nil {
-		return nil, nil
-	}
-	err := projection.Sweep(ctx, s.shards, shard.WithKind(ids.QueueLog),
-		func(m *machine) (names []string) {
-			names, others = m.schedules.WithAccess(accesses)
-			return names
-		},
-		func(m *machine, _ *projection.Tx, name string) { m.schedules.ClearAccess(name, accesses) })
-	return others, err
-}

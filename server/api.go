@@ -63,7 +63,7 @@ func (n *Node) serveAPI(consoleBrokers, apiBrokers *brokers.Client, now func() t
 		SchemaRejections: n.schemaRejections, SchemaRegistryOff: l.schemas == nil,
 
 		Mirrors: n.services.mirrors, Queues: n.queueLister(), Console: web, QueueDefaults: n.config.Queues.Defaults(),
-		Release: release.Cluster{Client: leaders}.Release, KeepSchedules: release.Cluster{Client: leaders}.KeepSchedules,
+		Release: release.Cluster{Client: leaders}.Release, UserSchedules: release.Cluster{Client: leaders}.Schedules,
 		Shards: action.Cluster{Client: leaders}, Kafka: apiBrokers.Connect,
 		Access: n.auth.access, Audit: n.auth.audit, Providers: n.auth.providers,
 		TokenTTL: c.TokenTTL, RefreshTokenTTL: c.RefreshTokenTTL,

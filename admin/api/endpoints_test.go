@@ -94,6 +94,9 @@ var endpoints = map[string]endpoint{
 	"GET /v1/tenants/{tenant}/users/{user}":          {exists: "u", missing: "x", perm: permTenant, ok: 200, absent: 404},
 	"DELETE /v1/tenants/{tenant}/users/{user}":       {exists: "u", missing: "x", perm: permTenant, ok: 204, absent: 404},
 	"POST /v1/tenants/{tenant}/users/{user}/secrets": {exists: "u", missing: "x", perm: permTenant, ok: 201, absent: 404},
+	"GET /v1/tenants/{tenant}/users/{user}/schedules": {
+		exists: "u", missing: "x", perm: permTenant, ok: 200, absent: 200,
+	},
 	"DELETE /v1/tenants/{tenant}/users/{user}/secrets/previous": {
 		exists: "u", missing: "x", perm: permTenant, ok: 204, absent: 404,
 	},

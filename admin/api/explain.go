@@ -7,6 +7,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/metadata"
 )
 
 func explainRoute() route {
@@ -64,7 +65,7 @@ func (c *call) originToExplain(subject string) (origin auth.Origin, note string)
 	if subject == c.identity.Principal && c.identity.Origin != nil {
 		return *c.identity.Origin, ""
 	}
-	if !auth.IsExternalPrincipal(subject) {
+	if !metadata.IsExternalPrincipal(subject) {
 		return origin, ""
 	}
 	note = "this person has no login, so the rules of their groups and user name are not included"

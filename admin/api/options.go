@@ -89,9 +89,8 @@ type Options struct {
 	Accounts func(ctx context.Context, tenant string) (_ []apitypes.Account, missing []string)
 	// Release deletes the state that is charged to an account. If it is nil, that is unavailable.
 	Release func(ctx context.Context, r apitypes.Release, dryRun bool) apitypes.Released
-	// KeepSchedules ends the checks of the selected authors of a tenant's schedules. It returns the number of topics that
-	// it could not reach. It is optional.
-	KeepSchedules func(ctx context.Context, tenant string, selects func(t *metadata.Topic, author string) bool) int
+	// UserSchedules lists the schedules that a user has set. If it is nil, there are none.
+	UserSchedules func(ctx context.Context, tenant, user string) apitypes.UserSchedules
 	// Usage measures a tenant's quota usage, and reports whether a broker is missing from it. It is optional.
 	Usage func(ctx context.Context, tenant string) (usage metadata.TenantUsage, partial bool)
 	// SchemaRejections collects a topic's rejected writes from the brokers. It is optional.

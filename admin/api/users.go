@@ -1,12 +1,9 @@
 package api
 
 import (
-	"context"
 	"net/http"
 	"slices"
 	"time"
-
-	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
@@ -39,8 +36,14 @@ func userRoutes() []route {
 		},
 		{
 			method: http.MethodDelete, path: users + "/{user}", auth: authTenantOrOperator, perm: managePrincipal,
-			summary: "Delete a user and its access rules, and revoke its tokens and connections", handle: deleteUser,
-			responses: map[int]any{http.StatusNoContent: nil}, extraErrors: []int{http.StatusNotFound, http.StatusConflict},
+			summary: "Delete a user and its access rules, revoke its tokens and connections, and pause its schedules",
+			handle:  deleteUser, responses: map[int]any{http.StatusNoContent: nil},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
+		},
+		{
+			method: http.MethodGet, path: users + "/{user}/schedules", auth: authTenantOrOperator, perm: manageTenant,
+			summary: "List the schedules that a user has set, even after its deletion", handle: listUserSchedules,
+			responses: map[int]any{http.StatusOK: apitypes.UserSchedules{}},
 		},
 		{
 			method: http.MethodPost, path: users + "/{user}/secrets", auth: authTenantOrOperator, perm: managePrincipal,
@@ -185,30 +188,18 @@ func deleteUser(c *call) (response, error) {
 	if u := c.image.User(c.params["tenant"], c.params["user"]); u != nil && c.usesSecret(u.Credentials) {
 		return response{}, lockout("delete the user as another administrator")
 	}
-	if err := c.syncImage(); err != nil { // keepSchedules must see the latest revocations
-		return response{}, err
-	}
-	resp, err := c.execute(metadata.DeleteUser{Tenant: c.params["tenant"], Name: c.params["user"]})
-	if err == nil {
-		c.keepSchedules(c.params["tenant"], c.params["user"])
-	}
-	return resp, err
+	return c.execute(metadata.DeleteUser{Tenant: c.params["tenant"], Name: c.params["user"]})
 }
 
-// keepSchedules lets those schedules of a deleted user continue that were not paused in c.image. It follows the
-// deletion, so that a failure can pause a schedule, but can neither resume one nor delay the revocation.
-func (c *call) keepSchedules(tenant, user string) {
-	opts := &c.server.opts
-	if opts.KeepSchedules == nil {
-		return
+func listUserSchedules(c *call) (response, error) {
+	if err := c.authorizeTenant(); err != nil {
+		return response{}, err
 	}
-	selects := func(t *metadata.Topic, author string) bool {
-		return opts.Access.KeepsSchedule(c.image, user, t, author)
+	list := c.server.opts.UserSchedules
+	if list == nil {
+		return ok(apitypes.UserSchedules{Names: []string{}}), nil
 	}
-	if n := opts.KeepSchedules(context.WithoutCancel(c.ctx), tenant, selects); n > 0 {
-		c.server.logger.Warn("a deleted user's schedules on unavailable topics are paused: see felixctl cluster status",
-			zap.String("tenant", tenant), zap.String("user", user), zap.Int("topics", n))
-	}
+	return ok(list(c.ctx, c.params["tenant"], c.params["user"])), nil
 }
 
 func addSecret(c *call) (response, error) {

@@ -46,13 +46,23 @@ func userActions() map[string]action {
 	actions["cancel"] = revokeSecret("cancel", "next", "Revoked the new password.")
 	actions["delete"] = action{
 		command: func(r *request) command { return felixctl("user", "rm").arg(name(r)).on("yes", true) },
-		confirm: name,
-		run: func(r *request) (outcome, error) {
-			return outcome{message: "Deleted user " + name(r) + ".", next: link("access")},
-				r.rest(http.MethodDelete, r.tenantPath("users", name(r)), nil, nil)
-		},
+		confirm: name, run: deleteUser,
 	}
 	return actions
+}
+
+func deleteUser(r *request) (outcome, error) {
+	name := r.path("user")
+	if err := r.rest(http.MethodDelete, r.tenantPath("users", name), nil, nil); err != nil {
+		return outcome{}, err
+	}
+	done := outcome{message: "Deleted user " + name + ".", next: link("access")}
+	// The deletion has succeeded even if this fails, and the cluster's status lists the schedules too.
+	var schedules apitypes.UserSchedules
+	if r.get(r.tenantPath("users", name, "schedules"), &schedules) == nil && schedules.Summary() != "" {
+		done.message += " Paused " + schedules.Summary() + "."
+	}
+	return done, nil
 }
 
 // user is a user with the roles that are assigned to it directly.

@@ -1,5 +1,5 @@
 // Package release deletes the Kafka groups, transactional IDs and queue groups that are charged to one account, and
-// lists the account's metadata. See docs/guides/quotas.md. It also lets the schedules of a deleted user continue.
+// lists the account's metadata. See docs/guides/quotas.md. It also lists the schedules that a user has set.
 //
 // This package may change in any release; see docs/reference/compatibility.md.
 //

@@ -70,11 +70,7 @@ type Node struct {
 
 // Serve lets controllers release the state in the shards that this node leads.
 func (n Node) Serve(e *rpc.Endpoint) (stop func()) {
-	stopShards, stopAuthors := shardMethod.Handle(e, n.release), authorsMethod.Handle(e, n.releaseAuthors)
-	return func() {
-		stopShards()
-		stopAuthors()
-	}
+	return shardMethod.Handle(e, n.release)
 }
 
 func (n Node) release(ctx context.Context, _ ids.NodeID, req request) (found items, err error) {
@@ -97,7 +93,7 @@ func (n Node) release(ctx context.Context, _ ids.NodeID, req request) (found ite
 			return nil, err
 		}
 		if err = n.Queues.Release(ctx, id, as("queue group shard")); err == nil {
-			err = n.Queues.ReleaseSchedules(ctx, id, as("schedule"))
+			err = n.Queues.ReleaseSchedules(ctx, id, as(scheduleKind))
 		}
 	}
 	return found, err

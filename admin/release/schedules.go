@@ -3,68 +3,51 @@ package release
 import (
 	"context"
 	"slices"
-	"sync/atomic"
+	"sync"
 	"time"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/broker/route/leader"
-	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
 )
 
 const (
-	// keepTimeout covers a change of leader, and is well below felixctl's default timeout.
-	keepTimeout    = 5 * time.Second
-	keepRetryDelay = 200 * time.Millisecond
+	scheduleKind = "schedule"
+	// listTimeout is short, because the deletion of a user waits for the list.
+	listTimeout = 3 * time.Second
 )
 
-// authorsMethod stops checking the given authors of a topic's schedules, and returns those that are still checked.
-var authorsMethod = rpc.NewMethod[authorsRequest, []string]("Release.ScheduleAuthors", rpc.Control)
-
-type authorsRequest struct {
-	Shard   ids.ShardID
-	Authors []string
-}
-
-func (n Node) releaseAuthors(ctx context.Context, _ ids.NodeID, req authorsRequest) ([]string, error) {
-	if has, err := n.hasQueueLog(req.Shard); !has {
-		return nil, err
-	}
-	return n.Queues.ReleaseScheduleAuthors(ctx, req.Shard, req.Authors)
-}
-
-// KeepSchedules implements api.Options.KeepSchedules.
-func (c Cluster) KeepSchedules(
-	ctx context.Context, tenant string, selects func(t *metadata.Topic, author string) bool,
-) (unavailable int) {
-	m := c.Image()
-	ctx, cancel := context.WithTimeout(ctx, keepTimeout)
+// Schedules implements api.Options.UserSchedules. A schedule is charged to its author, so a dry run finds it.
+func (c Cluster) Schedules(ctx context.Context, tenant, user string) apitypes.UserSchedules {
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	keep := func(id ids.ShardID) error {
-		authors, err := leader.Call(ctx, c.Client, authorsMethod, id, authorsRequest{Shard: id})
-		authors = slices.DeleteFunc(authors, func(author string) bool { return !selects(m.TopicByID(id.Topic), author) })
-		if err == nil && len(authors) > 0 {
-			_, err = leader.Call(ctx, c.Client, authorsMethod, id, authorsRequest{id, authors})
-		}
-		return err
-	}
 	shards := map[ids.BrokerID][]ids.ShardID{}
-	m.TopicsOf(tenant, func(t *metadata.Topic) bool {
+	c.Image().TopicsOf(tenant, func(t *metadata.Topic) bool {
 		if t.Durable && !t.Internal {
 			to := t.Partitions[0].Leader
 			shards[to] = append(shards[to], t.Shard(0))
 		}
 		return true
 	})
-	var failed atomic.Int64
+	out := apitypes.UserSchedules{Names: []string{}}
+	var mu sync.Mutex // guards out
 	callEach(shards, func(id ids.ShardID) {
-		for keep(id) != nil {
-			if await.Sleep(ctx, keepRetryDelay) != nil {
-				failed.Add(1)
-				return
+		found, err := leader.Call(ctx, c.Client, shardMethod, id, request{Shard: id, Tenant: tenant, User: user, DryRun: true})
+		mu.Lock()
+		defer mu.Unlock()
+		if err != nil {
+			out.UnavailableTopics++
+			return
+		}
+		for _, it := range found {
+			// A release would keep exactly the schedules that have a next tick.
+			if it.Kind == scheduleKind && it.Kept != "" {
+				out.Count += it.Count
+				out.Names = append(out.Names, it.Names[:min(len(it.Names), maxNames-len(out.Names))]...)
 			}
 		}
 	})
-	return int(failed.Load())
+	slices.Sort(out.Names)
+	return out
 }

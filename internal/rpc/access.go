@@ -26,7 +26,7 @@ var access = map[string]role{
 	"Controller.MaxMetadataVersion": controller,
 	// This deletes any tenant's groups and transactional IDs.
 	"Release.Shard": controller,
-	// This exempts any tenant's schedules from the check of their author.
+	// Only the nodes of release 0.4.0 call or serve this.
 	"Release.ScheduleAuthors": controller,
 	// These delete the records and queues of any tenant, and reveal their number.
 	"Actions.Inspect": controller,

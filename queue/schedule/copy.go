@@ -3,6 +3,7 @@ package schedule
 import (
 	"bytes"
 	"context"
+	"slices"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -50,6 +51,12 @@ func (s *Service) ApplyPage(ctx context.Context, u PageUpdate) (checkpoint Check
 	page, err := DecodePage(u.Page)
 	if err != nil {
 		return checkpoint, err
+	}
+	if slices.ContainsFunc(page.entries, func(e pageEntry) bool { return e.def != nil && e.def.pause != 0 }) {
+		// Release 0.4.0 could not load the record, and another cluster is not trusted to send only what was asked for.
+		if err := s.opts.Image().MetadataVersion().Require(metadata.MetadataV4, "a paused schedule"); err != nil {
+			return checkpoint, err
+		}
 	}
 	if page.Next == (Checkpoint{}) {
 		if ok, err := s.hasTable(ctx, t); !ok {

@@ -16,8 +16,12 @@ import (
 
 // readPages returns the pages that follow since, with one entry each, and the checkpoint after them.
 func (h *harness) readPages(since schedule.Checkpoint) (pages [][]byte, _ schedule.Checkpoint) {
+	return h.readPagesWith(since, true)
+}
+
+func (h *harness) readPagesWith(since schedule.Checkpoint, pauses bool) (pages [][]byte, _ schedule.Checkpoint) {
 	for {
-		encoded, err := h.s.ReadPage(h.ctx, schedule.PageQuery{Topic: h.topic.ID, Since: since, MaxBytes: 1})
+		encoded, err := h.s.ReadPage(h.ctx, schedule.PageQuery{Topic: h.topic.ID, Since: since, MaxBytes: 1, Pauses: pauses})
 		h.ok(err)
 		page, err := schedule.DecodePage(encoded)
 		h.ok(err)

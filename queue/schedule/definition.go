@@ -35,7 +35,8 @@ type Definition struct {
 type Author struct {
 	Principal string
 	User      string // the budget.Owner.User that is charged
-	// Access is the argument for Options.CheckAuthor, or empty if the author's permission cannot be checked later.
+	// Access is the argument for Options.CheckAuthor. It is empty if the author's permission cannot be checked, which
+	// happens only to a schedule that was set before metadata version 4.
 	Access string
 }
 

@@ -2,7 +2,9 @@ package schedule
 
 import (
 	"context"
+	"maps"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -21,9 +23,10 @@ const (
 // readers then copy all schedules again.
 type journal struct {
 	t       *Table
-	id      int64 // random, and never 0
+	id      int64 // random, even and never 0; see idFor
 	version int64 // of the latest change
 	changes sorted.Map[int64, change]
+	denied  denials // as of the latest page
 
 	deletions    int
 	chargedBytes int64
@@ -38,13 +41,36 @@ type change struct {
 type journalVersions struct{ definition, progress int64 }
 
 func newJournal(t *Table) *journal {
-	j := &journal{t: t, id: 1 + rand.Int64N(maxNumber), changes: sorted.NewMap[int64, change]()}
+	j := &journal{t: t, id: 2 + 2*rand.Int64N(maxNumber/2-1), changes: sorted.NewMap[int64, change]()}
 	t.schedules.Scan(func(_ string, s *schedule) bool {
 		s.versions = journalVersions{}
 		j.noteDefinition(s)
 		return true
 	})
 	return j
+}
+
+// idFor returns the Checkpoint.Journal for q. A copy that begins to ask for pauses has missed the earlier ones, so its
+// checkpoint must not match.
+func (j *journal) idFor(q PageQuery) int64 {
+	if q.Pauses {
+		return j.id + 1
+	}
+	return j.id
+}
+
+// noteDenials lists the schedules whose authors have lost or regained the permission to write.
+func (j *journal) noteDenials(denied denials) {
+	if maps.EqualFunc(j.denied, denied, func(_, _ error) bool { return true }) {
+		return
+	}
+	j.t.schedules.Scan(func(_ string, s *schedule) bool {
+		if j.denied.pauseOf(s.def) != denied.pauseOf(s.def) {
+			j.noteDefinition(s)
+		}
+		return true
+	})
+	j.denied = denied
 }
 
 func (j *journal) add(kind entryKind, s *schedule, replaced ...int64) int64 {
@@ -89,7 +115,7 @@ func (t *Table) dropJournal() {
 }
 
 // readPage returns the encoded page for q.
-func (t *Table) readPage(q PageQuery) []byte {
+func (t *Table) readPage(q PageQuery, denied denials) []byte {
 	if t.schedules.Len() == 0 {
 		return emptyPage(q.Topic)
 	}
@@ -97,13 +123,14 @@ func (t *Table) readPage(q PageQuery) []byte {
 		t.journal = newJournal(t)
 	}
 	j, p := t.journal, Page{Topic: q.Topic, Complete: true, mark: t.mark}
-	if q.Since.Journal == j.id && 0 <= q.Since.Version && q.Since.Version <= j.version {
+	j.noteDenials(denied)
+	if q.Since.Journal == j.idFor(q) && 0 <= q.Since.Version && q.Since.Version <= j.version {
 		p.Since = q.Since
 	}
 	if p.mark == ids.NoOffset {
 		p.mark = t.stream.Term().Bounds().End
 	}
-	p.Next = Checkpoint{j.id, p.Since.Version}
+	p.Next = Checkpoint{j.idFor(q), p.Since.Version}
 	var entries []byte
 	j.changes.Ascend(p.Since.Version+1, func(version int64, c change) bool {
 		if p.Complete = len(entries) < q.MaxBytes; !p.Complete {
@@ -111,7 +138,10 @@ func (t *Table) readPage(q PageQuery) []byte {
 		}
 		e := pageEntry{kind: c.kind, name: c.name}
 		if s, ok := t.schedules.Get(c.name); ok {
-			e.def, e.progress = s.def, s.progress
+			e.def, e.progress = &stored{Definition: s.def.Definition}, s.progress
+			if q.Pauses {
+				e.def.pause = denied.pauseOf(s.def)
+			}
 		}
 		entries, p.Next.Version = e.encode(entries), version
 		return true
@@ -137,11 +167,21 @@ func (s *Service) ReadPage(ctx context.Context, q PageQuery) (page []byte, _ err
 	} else if !ok {
 		return emptyPage(t.ID), nil
 	}
+	var accesses []string
+	err = s.host.LoadAndDo(ctx, t.Shard(0), func(table *Table) error {
+		accesses = slices.Collect(maps.Keys(table.accesses))
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	// An author who sets a schedule after this has just been authorized, and the next page checks it again.
+	denied := s.checkAuthors(t, accesses)
 	// The table runs ahead of its log, and a deletion that is lost here must not reach the copy.
 	var committed <-chan error
 	err = s.host.LoadAndDo(ctx, t.Shard(0), func(table *Table) error {
 		table.Maintain()
-		page, committed = table.readPage(q), table.commitResult()
+		page, committed = table.readPage(q, denied), table.commitResult()
 		return nil
 	})
 	if err != nil {

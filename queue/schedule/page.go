@@ -36,11 +36,13 @@ type PageQuery struct {
 	Since Checkpoint
 	// MaxBytes is the size at which the page ends. With 0 it has no entries, but shows whether anything has changed.
 	MaxBytes int
+	// Pauses asks for the reasons why schedules are paused, which release 0.4.0 cannot decode.
+	Pauses bool
 }
 
 const queryLayout = "%d.%d.%d.%d"
 
-// Text encodes q without its topic.
+// Text encodes q without Topic and Pauses.
 func (q PageQuery) Text() string {
 	return fmt.Sprintf(queryLayout, pageFormat, q.MaxBytes, q.Since.Journal, q.Since.Version)
 }
@@ -96,7 +98,7 @@ func (e *pageEntry) encode(dst []byte) []byte {
 	}
 	if e.kind == wholeEntry {
 		// The author means nothing in another cluster, and the mirror's user need not know it.
-		dst = (&stored{Definition: e.def.Definition, copied: true}).encode(dst)
+		dst = (&stored{Definition: e.def.Definition, copied: true, pause: e.def.pause}).encode(dst)
 	}
 	return dst
 }
@@ -133,7 +135,8 @@ func DecodePage(b []byte) (*Page, error) {
 		}
 		if e.kind == wholeEntry {
 			// Another cluster must not choose who is charged here.
-			e.def = &stored{Definition: d.definition(e.name).Definition, copied: true}
+			e.def = d.definition(e.name)
+			e.def.author, e.def.copied = Author{}, true
 		}
 		p.entries, d.failed = append(p.entries, e), d.failed || CheckName(e.name) != nil
 	}

@@ -18,6 +18,7 @@ const (
 const (
 	flagHasAt = 1 << iota
 	flagCopied
+	flagPaused // since metadata version 4
 	firstUnknownFlag
 )
 
@@ -31,6 +32,7 @@ type stored struct {
 	Definition
 	author Author
 	copied bool // by a mirror, and not set here since
+	pause  pause
 }
 
 // progress is the value of a progressRecord.
@@ -66,6 +68,9 @@ func (d *stored) encode(dst []byte) []byte {
 	if d.copied {
 		flags |= flagCopied
 	}
+	if d.pause != 0 {
+		flags |= flagPaused
+	}
 	for _, n := range []int64{flags, d.Timing.AtMs, d.Timing.EveryMs} {
 		dst = appendNumber(dst, n)
 	}
@@ -75,6 +80,9 @@ func (d *stored) encode(dst []byte) []byte {
 	dst = appendNumber(appendBytes(dst, d.Value), int64(len(d.Headers)))
 	for _, h := range d.Headers {
 		dst = appendBytes(appendBytes(dst, h.Key), h.Value)
+	}
+	if d.pause != 0 {
+		dst = appendNumber(dst, int64(d.pause))
 	}
 	return dst
 }
@@ -135,9 +143,13 @@ func (d *decoder) definition(name string) *stored {
 	for range d.number(0, MaxHeaders) {
 		def.Headers = append(def.Headers, recordbatch.RecordHeader{Key: d.view(), Value: d.view()})
 	}
+	var reasons pause
+	if flags&flagPaused != 0 {
+		reasons = pause(d.number(1, int64(firstUnknownPause-1)))
+	}
 	// The timing is checked only when it is used. A zone that this node lacks must not make the queues unavailable.
 	d.failed = d.failed || def.checkRecord() != nil
-	return &stored{Definition: def.owned(), author: author, copied: flags&flagCopied != 0}
+	return &stored{Definition: def.owned(), author: author, copied: flags&flagCopied != 0, pause: reasons}
 }
 
 func (d *decoder) progress() progress {

@@ -48,6 +48,14 @@ func TestRecordFormats(t *testing.T) {
 	testutil.ExpectDecoded(t, []any{pinnedDefinition, pinnedProgress, ids.Offset(900)}, []any{s.def, s.progress, table.mark}, nil)
 }
 
+func TestFormatOfAPause(t *testing.T) {
+	want, table := *pinnedDefinition, newReplayTable()
+	want.pause = pausedForAuthor
+	err := table.Apply(testutil.RecordFixture(t, "definition-paused", []byte("\x40name"), want.encode(nil)))
+	s, _ := table.schedules.Get("name")
+	testutil.ExpectDecoded(t, &want, s.def, err)
+}
+
 func TestInvalidRecordIsRejected(t *testing.T) {
 	for _, key := range []string{"", "\x3fa", "\x43a"} {
 		if Owns([]byte(key)) {
@@ -62,7 +70,8 @@ func TestInvalidRecordIsRejected(t *testing.T) {
 		"no name":           {"\x41", pinnedProgress.encode(nil)},
 		"a mark with one":   {"\x42\xff", []byte{2}},
 		"a negative time":   {"\x41a", progress{nextMs: -1}.encode(nil)},
-		"an unknown flag":   {"\x40a", append([]byte{8}, pinnedDefinition.encode(nil)[1:]...)},
+		"an unknown flag":   {"\x40a", append([]byte{16}, pinnedDefinition.encode(nil)[1:]...)},
+		"an unknown pause":  {"\x40a", (&stored{pause: firstUnknownPause}).encode(nil)},
 		"a cut string":      {"\x40a", []byte{0, 0, 0, 4, 'c'}},
 		"a reserved header": {"\x40a", reserved.encode(nil)},
 	} {
@@ -91,6 +100,7 @@ func TestPageFormat(t *testing.T) {
 
 func FuzzApply(f *testing.F) {
 	f.Add([]byte("\x40name"), pinnedDefinition.encode(nil))
+	f.Add([]byte("\x40name"), (&stored{pause: pausedForAuthor}).encode(nil))
 	f.Add([]byte("\x41name"), pinnedProgress.encode(nil))
 	f.Add([]byte("\x42"), []byte{2})
 	f.Fuzz(func(t *testing.T, key, value []byte) {

@@ -232,6 +232,7 @@ func (s *Service) hasTable(ctx context.Context, t *metadata.Topic) (bool, error)
 type described struct {
 	Info
 	access string
+	pause  pause
 }
 
 func (t *Table) describe(s *schedule) described {
@@ -242,7 +243,7 @@ func (t *Table) describe(s *schedule) described {
 	return described{Info{
 		Definition: s.def.Definition, Author: s.def.author.Principal, NextMs: p.nextMs, LastMs: p.lastMs,
 		LastOffset: p.offset, Skipped: p.skipped, Problem: problem,
-	}, s.def.author.Access}
+	}, s.def.author.Access, s.def.pause}
 }
 
 // Get returns a schedule, or ErrNotFound. The caller must authorize the request.
@@ -292,7 +293,7 @@ func (s *Service) List(
 	list := make([]Info, len(page))
 	for i, d := range page {
 		list[i] = d.Info
-		if err := s.checkAuthor(t, d.access); err != nil && d.NextMs != 0 {
+		if err := cmp.Or(d.pause.err(), s.checkAuthor(t, d.access)); err != nil && d.NextMs != 0 {
 			list[i].Problem = errcode.ClientMessage(err)
 		}
 	}

@@ -107,10 +107,3 @@ func (s *Service) startTask(task func(context.Context)) {
 }
 
 func (s *Service) nowMs() int64 { return s.opts.Now().UnixMilli() }
-
-func (s *Service) checkAuthor(t *metadata.Topic, access string) error {
-	if access == "" || s.opts.CheckAuthor == nil {
-		return nil
-	}
-	return s.opts.CheckAuthor(s.opts.Image(), t, access)
-}

@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/units"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -37,7 +39,8 @@ func newMetrics(s *Service) *metrics {
 		Name: "felix_schedules_failing",
 		Help: "Schedules whose due tick is rejected, or whose author may not write. felixctl schedule ls has the reasons.",
 	}, func() (n float64) {
-		for _, f := range s.failures() {
+		failing, _ := s.failures()
+		for _, f := range failing {
 			n += float64(f.count)
 		}
 		return n
@@ -68,17 +71,19 @@ func describeProblem(err error) string {
 	return errcode.ClientMessage(err)
 }
 
-// failure describes the schedules of a topic that cannot write for one kind of reason.
+// failure describes the schedules of a topic that need attention for one kind of reason.
 type failure struct {
 	topic  *metadata.Topic
 	count  int
 	reason string
 }
 
-func (s *Service) failures() (list []failure) {
+// failures returns the schedules that cannot write, and those that write without a check of their author.
+func (s *Service) failures() (failing, unchecked []failure) {
 	accesses := map[*Table][]string{}
 	s.host.EachLoaded(func(t *Table) {
-		if len(t.accesses) > 0 {
+		// A standby's schedules do not tick, and its source reports their problems.
+		if t.writable && t.schedules.Len() > 0 {
 			accesses[t] = slices.Collect(maps.Keys(t.accesses))
 		}
 		var first *schedule
@@ -88,53 +93,58 @@ func (s *Service) failures() (list []failure) {
 			}
 		}
 		if first != nil {
-			list = append(list, failure{t.topic, len(t.problems), fmt.Sprintf("%q: %s", first.name, t.problems[first])})
+			reason := fmt.Sprintf("%q: %s", first.name, t.problems[first])
+			failing = append(failing, failure{t.topic, len(t.problems), reason})
 		}
 	})
-	// An author is reported before a tick is due, which may take a year.
+	// A pause is reported before a tick is due, which may take a year.
 	for t, authors := range accesses {
-		list = append(list, t.pauses(authors)...)
-	}
-	return list
-}
-
-// pauses returns a failure for each of the authors who may not write, and has a schedule with a next tick. It must be
-// called without the lock.
-func (t *Table) pauses(accesses []string) (list []failure) {
-	denied := map[string]*failure{}
-	for _, access := range accesses {
-		if err := t.s.checkAuthor(t.topic, access); err != nil {
-			denied[access] = &failure{topic: t.topic, reason: errcode.ClientMessage(err)}
-		}
-	}
-	if len(denied) == 0 {
-		return nil
-	}
-	_ = t.update(func() { // after an error, another table reports them
-		t.schedules.Scan(func(_ string, s *schedule) bool {
-			if f := denied[s.def.author.Access]; f != nil && s.progress.nextMs != 0 {
-				f.count++
+		denied := s.checkAuthors(t.topic, authors)
+		_ = t.update(func() { // after an error, another table reports them
+			paused, withoutCheck := t.countPauses(denied)
+			for reason, count := range paused {
+				failing = append(failing, failure{t.topic, count, reason})
 			}
-			return true
+			if withoutCheck.count > 0 {
+				unchecked = append(unchecked, withoutCheck)
+			}
 		})
-	})
-	for _, f := range denied {
-		if f.count > 0 {
-			list = append(list, *f)
-		}
 	}
-	return list
+	return failing, unchecked
 }
 
-// Warnings describes the schedules on this node that cannot write.
-func (s *Service) Warnings() (list []string) {
-	for _, f := range s.failures() {
-		subject := "1 schedule"
-		if f.count > 1 {
-			subject = fmt.Sprint(f.count, " schedules")
+// countPauses counts the paused schedules by their reason, and the running ones whose author cannot be checked. It
+// ignores those without a next tick.
+func (t *Table) countPauses(denied denials) (paused map[string]int, unchecked failure) {
+	checked := 0
+	for _, n := range t.accesses {
+		checked += n
+	}
+	if len(denied) == 0 && checked == t.schedules.Len() {
+		return nil, unchecked
+	}
+	paused = map[string]int{}
+	t.schedules.Scan(func(name string, s *schedule) bool {
+		switch err := cmp.Or(s.def.pause.err(), denied[s.def.author.Access]); {
+		case s.progress.nextMs == 0:
+		case err != nil:
+			paused[errcode.ClientMessage(err)]++
+		case s.def.author.Access != "":
+		case unchecked.count == 0:
+			unchecked = failure{t.topic, 1, fmt.Sprintf("set each again, such as %q, to make you its author", name)}
+		default:
+			unchecked.count++
 		}
-		list = append(list, fmt.Sprintf("%s on %s of tenant %s cannot write; see felixctl schedule ls: %s",
-			subject, f.topic.FullName(), f.topic.Tenant, f.reason))
+		return true
+	})
+	return paused, unchecked
+}
+
+// describeFailures returns a text for each failure. problem follows the name of its topic.
+func describeFailures(failures []failure, problem string) (list []string) {
+	for _, f := range failures {
+		list = append(list, fmt.Sprintf("%s on %s of tenant %s %s; see felixctl schedule ls: %s",
+			units.CountNoun(f.count, "schedule"), f.topic.FullName(), f.topic.Tenant, problem, f.reason))
 	}
 	slices.Sort(list)
 	if more := len(list) - maxWarnings; more > 0 {
@@ -143,8 +153,16 @@ func (s *Service) Warnings() (list []string) {
 	return list
 }
 
+// Warnings describes the schedules on this node that cannot write, and those that no revocation would pause.
+func (s *Service) Warnings() []string {
+	failing, unchecked := s.failures()
+	return append(describeFailures(failing, "cannot write"),
+		describeFailures(unchecked, "will tick without an author whose access can be revoked")...)
+}
+
 func (s *Service) logWarnings() {
-	for _, w := range s.Warnings() {
+	failing, _ := s.failures()
+	for _, w := range describeFailures(failing, "cannot write") {
 		s.opts.Logger.Warn("a schedule needs attention", zap.String("problem", w))
 	}
 }

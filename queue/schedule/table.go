@@ -2,7 +2,6 @@ package schedule
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -292,34 +291,5 @@ func (t *Table) Release(name string, r *budget.Release) {
 	}
 	if r.Approve(t.topic.FullName()+"/"+name, inUse) {
 		t.delete(s)
-	}
-}
-
-// WithAccess lists the schedules whose Author.Access is one of accesses, and the other values that are in use.
-func (t *Table) WithAccess(accesses []string) (names, others []string) {
-	for access := range t.accesses {
-		if !slices.Contains(accesses, access) {
-			others = append(others, access)
-		}
-	}
-	if len(others) == len(t.accesses) {
-		return nil, others
-	}
-	t.schedules.Scan(func(name string, s *schedule) bool {
-		if slices.Contains(accesses, s.def.author.Access) {
-			names = append(names, name)
-		}
-		return true
-	})
-	return names, others
-}
-
-// ClearAccess ends the checks of a schedule's author, if its Author.Access is one of accesses. The schedule's ticks
-// stay the same, so one may be in flight.
-func (t *Table) ClearAccess(name string, accesses []string) {
-	if s, ok := t.schedules.Get(name); ok && slices.Contains(accesses, s.def.author.Access) {
-		d := *s.def
-		d.author.Access = ""
-		t.putDefinition(s, &d)
 	}
 }

@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -36,7 +37,7 @@ type tick struct {
 
 	outcome progress // valid if err is nil; skipped is only the increase
 	err     error
-	// quiet is set if err is no problem of this schedule, or is reported for its author.
+	// quiet is set if err is no problem of this schedule, or is reported as its pause.
 	quiet bool
 }
 
@@ -146,9 +147,10 @@ func (w *writer) plan(ticks []tick) (batches [][]*tick) {
 			open[k.def.author] = b
 		}
 		k.series, k.err = w.timings.compile(k.def.Timing)
+		paused := cmp.Or(k.def.pause.err(), b.denied)
 		switch size := k.def.maxTickBytes(); {
-		case b.denied != nil:
-			k.err, k.quiet = b.denied, true
+		case paused != nil:
+			k.err, k.quiet = paused, true
 		case k.err != nil:
 		case k.alone:
 			batches = append(batches, []*tick{k})

@@ -125,7 +125,6 @@ func TestTickThatTheTopicRejectsBlocksNoOther(t *testing.T) {
 
 func TestSchedulePausesWhileItsAuthorMayNotWrite(t *testing.T) {
 	run(t, func(h *harness) {
-		bob := schedule.Author{Principal: "User:bob", User: "bob", Access: "bob"}
 		h.put("anns", every(time.Minute))
 		h.put("taken", every(time.Minute))
 		h.ok(h.tryPut("bobs", h.once(time.Minute), "", bob))
@@ -134,8 +133,8 @@ func TestSchedulePausesWhileItsAuthorMayNotWrite(t *testing.T) {
 		h.advance(time.Millisecond)
 		h.deny("ann", true)
 		h.deny("", true)
-		const warning = "on billing of tenant acme cannot write; see felixctl schedule ls: ann may not write]"
-		h.equal("warnings before a tick is due", h.s.Warnings(), "[2 schedules "+warning)
+		const warning = "on billing of tenant acme cannot write; see felixctl schedule ls: ann may not write"
+		h.wantWarnings("2 schedules "+warning, "1 schedule on billing of tenant acme will tick without an author")
 		h.advance(90 * time.Second)
 		h.wantTicks("done@0s+1ms bobs@1m0s unchecked@1m1s")
 		batches := h.state.Batches()
@@ -145,7 +144,7 @@ func TestSchedulePausesWhileItsAuthorMayNotWrite(t *testing.T) {
 
 		h.ok(h.tryPut("taken", every(time.Minute), "", bob))
 		h.advance(time.Second)
-		h.equal("warnings", h.s.Warnings(), "[1 schedule "+warning)
+		h.wantWarnings("1 schedule " + warning)
 		h.equal("ticks", len(h.ticks()), 4)
 		h.deny("ann", false)
 		h.advance(3 * time.Second)
@@ -259,23 +258,5 @@ func TestSchedulesShareAQuotaWithoutStarving(t *testing.T) {
 		h.equal("ticks", h.dueTicks(), "[0@1.3s old@1s]")
 		h.advance(time.Second)
 		h.equal("the next to tick", h.since(h.get("1").LastMs), 1600*time.Millisecond)
-	})
-}
-
-func TestReleasedAuthorIsNoLongerCheckedEvenIfItsTickWasInFlight(t *testing.T) {
-	run(t, func(h *harness) {
-		h.put("anns", every(time.Minute))
-		h.ok(h.tryPut("bobs", every(time.Minute), "", schedule.Author{Principal: "User:bob", User: "bob", Access: "bob"}))
-		h.deny("bob", true)
-		release := h.holdTicks()
-		h.advance(time.Minute)
-		others, err := h.queues.ReleaseScheduleAuthors(h.ctx, h.topic.Shard(0), []string{"ann"})
-		h.ok(err)
-		h.equal("other authors", others, "[bob]")
-		h.deny("ann", true)
-		release()
-		h.advance(time.Minute)
-		h.restartAfter(time.Minute)
-		h.wantTicks("anns@1m0s anns@2m0s anns@3m0s")
 	})
 }

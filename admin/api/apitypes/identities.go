@@ -1,6 +1,11 @@
 package apitypes
 
-import "time"
+import (
+	"strings"
+	"time"
+
+	"github.com/felixlog/felix/internal/units"
+)
 
 // User is a service account.
 type User struct {
@@ -21,6 +26,31 @@ type UserDetails struct {
 	Roles       []string `json:"roles"`
 	Permissions []string `json:"permissions" jsonschema_description:"action:object pairs, including those of roles."`
 	Denials     []string `json:"denials,omitempty" jsonschema_description:"DENY rules that override the permissions, including those of roles and of all users."`
+}
+
+// UserSchedules lists the schedules that a user has set and that have a next tick.
+type UserSchedules struct {
+	Count int      `json:"count"`
+	Names []string `json:"names" jsonschema_description:"Up to 1,000, as TOPIC/NAME."`
+
+	UnavailableTopics int `json:"unavailable_topics" jsonschema_description:"The topics that the list omits."`
+}
+
+// Summary describes the schedules in a few words. It is empty if there are certainly none.
+func (s *UserSchedules) Summary() string {
+	const maxNames = 20
+	var parts []string
+	if s.Count > 0 {
+		names := strings.Join(s.Names[:min(len(s.Names), maxNames)], ", ")
+		if s.Count > maxNames {
+			names += ", ..."
+		}
+		parts = append(parts, units.CountNoun(s.Count, "schedule")+" ("+names+")")
+	}
+	if s.UnavailableTopics > 0 {
+		parts = append(parts, "any schedules on "+units.CountNoun(s.UnavailableTopics, "unavailable topic"))
+	}
+	return strings.Join(parts, " and ")
 }
 
 // CreateUserRequest is a request to create a user and its access rules atomically.

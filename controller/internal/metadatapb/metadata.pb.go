@@ -884,6 +884,7 @@ type User struct {
 	SessionEpoch  string                 `protobuf:"bytes,4,opt,name=session_epoch,json=sessionEpoch" json:"session_epoch,omitempty"`
 	Retained      []string               `protobuf:"bytes,5,rep,name=retained" json:"retained,omitempty"` // credential IDs
 	Owner         string                 `protobuf:"bytes,140,opt,name=owner" json:"owner,omitempty"`
+	Incarnation   string                 `protobuf:"bytes,400,opt,name=incarnation" json:"incarnation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -956,6 +957,13 @@ func (x *User) GetRetained() []string {
 func (x *User) GetOwner() string {
 	if x != nil {
 		return x.Owner
+	}
+	return ""
+}
+
+func (x *User) GetIncarnation() string {
+	if x != nil {
+		return x.Incarnation
 	}
 	return ""
 }
@@ -3816,14 +3824,15 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04seed\x18\x02 \x01(\fR\x04seed\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\rR\x05state\x12\x16\n" +
-	"\x06public\x18\x04 \x01(\fR\x06public\"\xc8\x01\n" +
+	"\x06public\x18\x04 \x01(\fR\x06public\"\xeb\x01\n" +
 	"\x04User\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12<\n" +
 	"\vcredentials\x18\x03 \x03(\v2\x1a.felix.metadata.CredentialR\vcredentials\x12#\n" +
 	"\rsession_epoch\x18\x04 \x01(\tR\fsessionEpoch\x12\x1a\n" +
 	"\bretained\x18\x05 \x03(\tR\bretained\x12\x15\n" +
-	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\"\xc6\x01\n" +
+	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\x12!\n" +
+	"\vincarnation\x18\x90\x03 \x01(\tR\vincarnation\"\xc6\x01\n" +
 	"\n" +
 	"Credential\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +

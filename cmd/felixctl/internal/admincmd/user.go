@@ -193,12 +193,32 @@ func (a *app) userRemoveCommand() *cobra.Command {
 		kind: "user",
 		path: func(c *cli.ControlClient, name string) string { return a.targetPath(c, "users", name) },
 	}
+	var schedules apitypes.UserSchedules
 	r.describe = func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {
-		const contents = "and its access rules (its schedules keep ticking, unless they are paused or their topic is offline)"
-		return contents, c.Do(ctx, http.MethodGet, r.path(c, name), nil, nil)
+		if err := c.Do(ctx, http.MethodGet, r.path(c, name), nil, nil); err != nil {
+			return "", err
+		}
+		// A revocation must not depend on the list.
+		if err := c.Do(ctx, http.MethodGet, r.path(c, name)+"/schedules", nil, &schedules); err != nil {
+			a.Warnf("cannot list the user's schedules: %v", err)
+		}
+		if summary := schedules.Summary(); summary != "" {
+			return "and its access rules, and pause " + cli.EscapeUnprintable(summary), nil
+		}
+		return "and its access rules", nil
 	}
+	remove := r.run(a)
 	return &cobra.Command{
-		Use: "rm NAME", Aliases: []string{"remove", "delete"}, Short: "Delete a user and revoke its connections",
-		Args: cli.ExactArgs(1), RunE: r.run(a), Example: "  felixctl user rm shop --yes",
+		Use: "rm NAME", Aliases: []string{"remove", "delete"}, Args: cli.ExactArgs(1),
+		Short: "Delete a user, revoke its connections and pause its schedules", Example: "  felixctl user rm shop --yes",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := remove(cmd, args); err != nil {
+				return err
+			}
+			if summary := schedules.Summary(); summary != "" {
+				a.Warnf("paused %s; take one over with felixctl schedule set", cli.EscapeUnprintable(summary))
+			}
+			return nil
+		},
 	}
 }

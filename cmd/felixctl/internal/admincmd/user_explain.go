@@ -34,7 +34,7 @@ func (a *app) userExplainCommand() *cobra.Command {
 			return err
 		}
 		subject := args[0]
-		if !strings.Contains(subject, ":") && !auth.IsExternalPrincipal(subject) {
+		if !strings.Contains(subject, ":") && !auth.IsPrincipal(subject) {
 			subject = "user:" + subject
 		}
 		if name, isUser := strings.CutPrefix(subject, "user:"); isUser {

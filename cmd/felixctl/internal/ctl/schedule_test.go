@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -127,4 +128,19 @@ func TestScheduleEncodesItsValueWithASchema(t *testing.T) {
 	run(cli.ExitRejected, set+` {"n":1}`+strings.Repeat("x", 16<<10)+" --schema orders-value", "16 KiB")
 	run(cli.ExitOK, set+` {"n":1} --schema orders-value`)
 	run(cli.ExitOK, "consume orders --count 1", `{"n":1}`)
+}
+
+func TestRemovingAUserListsAndPausesItsSchedules(t *testing.T) {
+	s := newServer(t)
+	run, secret := runner(t, s.configFlag()), filepath.Join(t.TempDir(), "secret")
+	run(cli.ExitOK, "topic create billing")
+	run(cli.ExitOK, "user create shop --producer billing --secret-out "+secret)
+	run(cli.ExitOK, "schedule set billing sweep --every 1h --user shop --secret-file "+secret)
+	run(cli.ExitOK, "schedule set billing other --every 1h")
+	run(cli.ExitOK, "user rm shop --yes", "paused 1 schedule (billing/sweep)")
+	run(cli.ExitOK, "schedule describe billing sweep", "paused, because its author user:shop was deleted")
+	run(cli.ExitOK, "schedule set billing sweep --every 1h")
+	if out := run(cli.ExitOK, "schedule ls billing --json").out; strings.Contains(out, "paused") {
+		t.Errorf("after the takeover: %s", out)
+	}
 }
