@@ -200,11 +200,16 @@ func (f *fixture) joinShareGroup(name string, topics ...string) {
 	testutil.Must(f.t, <-done)
 }
 
-// useQueue moves a queue as an operator does, after which the mirror must leave it alone.
+// useQueue moves a queue while the mirror excludes it, after which the mirror must leave it alone.
 func (f *fixture) useQueue(name, topic string, to ids.Offset) {
 	f.t.Helper()
+	selecting, excluding := *f.mirror(), *f.mirror()
+	excluding.ExcludeGroups = []string{name}
+	f.propose(metadata.PutMirror{Mirror: excluding})
+	f.wait(0)
 	_, err := f.opts.Queues.Seek(f.t.Context(), f.topic(topic).Shard(0), name, "", to)
 	testutil.Must(f.t, err)
+	f.propose(metadata.PutMirror{Mirror: selecting})
 }
 
 // isReported reports whether the status has an error about a group.

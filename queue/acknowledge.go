@@ -59,6 +59,9 @@ func (q Queue) Acknowledge(ctx context.Context, c Consumer, ranges []AckRange) (
 		return func() error { return err }
 	}
 	return q.start(ctx, func(m *machine) error {
+		if err := m.checkNotCopied(q.name); err != nil {
+			return err
+		}
 		g := m.groups[q.name]
 		// The ranges ascend, so the last offset stands for all. This also rejects a group that does not exist, and
 		// offsets so large that counting them would overflow.

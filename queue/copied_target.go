@@ -12,8 +12,8 @@ import (
 	"github.com/felixlog/felix/internal/rpc"
 )
 
-// A copy stores every unfinished job as a waiting job, so it has no claims. Its attempts start from zero, because the
-// queue's settings are not copied, and a lower limit here would make a dead letter of a job without running it.
+// A copy stores every unfinished job as a waiting job, so it has no claims. Its attempts start from zero, because
+// this cluster's default limit may be lower, which would make a dead letter of a job without running it.
 
 var (
 	applyPageMethod = rpc.NewMethod[PageUpdate, PageResult]("Queues.ApplyPage", rpc.Control)
@@ -67,10 +67,10 @@ func (q Queue) applyPage(ctx context.Context, u PageUpdate) (res PageResult, err
 		stop = endOfOffsets
 	}
 	err = q.commit(ctx, func(m *machine) (err error) {
-		g := m.groups[q.name]
-		if res.Local = m.topic.Mirror == nil || g != nil && g.source.local; res.Local {
+		if res.Local = m.yieldToSource(q.name); res.Local {
 			return nil
 		}
+		g := m.groups[q.name]
 		// A share group without a queue would start at the end, so the queue must exist even if the page fails.
 		if g == nil || g.coverage.Phase != Started {
 			if g, err = m.ensureGroup(q.name, "", Coverage{FromOldest: true}); err != nil {

@@ -145,7 +145,7 @@ func (q Queue) DeadLetters(ctx context.Context, from ids.Offset, limit int) (let
 }
 
 func (q Queue) updateDeadLetter(ctx context.Context, offset ids.Offset, change func(*group) error) error {
-	return q.commit(ctx, func(m *machine) error {
+	return q.change(ctx, func(m *machine) error {
 		if g := m.groups[q.name]; g != nil {
 			if _, ok := g.dead.Get(offset); ok {
 				return change(g)
@@ -221,7 +221,7 @@ func (q Queue) DiscardAll(ctx context.Context) (int, error) {
 func (q Queue) updateDeadLetters(ctx context.Context, change func(*group, ids.Offset) bool) (n int, err error) {
 	const step = 5000
 	for from, end := ids.Offset(0), ids.Offset(math.MaxInt64); from < end && err == nil; {
-		err = q.commit(ctx, func(m *machine) error {
+		err = q.change(ctx, func(m *machine) error {
 			g := m.groups[q.name]
 			if g == nil {
 				from = end

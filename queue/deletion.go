@@ -43,7 +43,7 @@ func (d Deletion) Admits(joinedMs int64) bool {
 // Delete removes the group and its dead letters. The next poll creates it again. A Reserved group does not count as one
 // that has existed.
 func (q Queue) Delete(ctx context.Context) (existed bool, err error) {
-	err = q.commit(ctx, func(m *machine) error {
+	err = q.change(ctx, func(m *machine) error {
 		g := m.groups[q.name]
 		existed = g != nil && g.coverage.Phase != Reserved
 		m.deleteGroup(q.name)
@@ -56,7 +56,7 @@ func (q Queue) Delete(ctx context.Context) (existed bool, err error) {
 func (q Queue) Retire(ctx context.Context) (existed bool, err error) { return q.retire(ctx, false) }
 
 func (q Queue) retire(ctx context.Context, hadNoMembers bool) (existed bool, err error) {
-	err = q.commit(ctx, func(m *machine) error {
+	err = q.change(ctx, func(m *machine) error {
 		d := Deletion{UnixMs: m.s.nowMs(), PausedUntilMs: m.deletions[q.name].PausedUntilMs, HadNoMembers: hadNoMembers}
 		if g := m.groups[q.name]; g != nil {
 			d.PausedUntilMs = max(d.PausedUntilMs, g.endOfPause())

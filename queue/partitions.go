@@ -155,6 +155,9 @@ func (s *Service) IncompleteParts() (parts []Part) {
 				g.putCoverage(g.coverage)
 				m.split()
 			}
+			if m.checkNotCopied(name) != nil {
+				continue // its mirror creates it on the other partitions
+			}
 			_, deleted := m.deletions[name] // then g is what an interrupted deletion has left
 			if lacking := g.coverage.Partitions < count || !g.coverage.Complete; lacking && count > 1 && !deleted {
 				parts = append(parts, g.part())

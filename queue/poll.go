@@ -125,6 +125,10 @@ func (q Queue) NewPoller(ctx context.Context, req PollRequest) (*Poller, error) 
 		if req.MustExist && (g == nil || g.coverage.Phase != Started || deleted != nil) {
 			return ErrNoGroup
 		}
+		if err := m.checkNotCopied(q.name); err != nil {
+			g.source.rejectedMs = m.s.nowMs()
+			return err
+		}
 		if err := cmp.Or(deleted, admitPoll(m, q.name)); err != nil {
 			return err
 		}

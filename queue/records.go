@@ -174,7 +174,7 @@ func (g *group) apply(t recordType, offset ids.Offset, v []byte) error {
 	case copyTargetRecord:
 		g.copier.copiedTo = string(v)
 	case localRecord:
-		g.source.local = true
+		g.source.use = max(localUse(v[0]), used)
 	case kafkaReaderRecord:
 		g.copier.hasKafkaReader = true
 	case orderRecord:
@@ -213,7 +213,7 @@ func (g *group) applyTombstone(t recordType, offset ids.Offset) error {
 	case partitionsRecord:
 		g.coverage, g.coverageStored = unknownCoverage(len(g.m.topic.Partitions)), false
 	case localRecord:
-		g.source.local = false
+		g.source.use = unused
 	case kafkaReaderRecord:
 		g.copier.hasKafkaReader = false
 	case orderRecord:

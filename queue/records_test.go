@@ -96,7 +96,7 @@ func storedState(g *group) []any {
 	w, _ := g.waiting.get(25)
 	return []any{
 		g.user, g.next, g.epoch, g.coverage, g.removed, g.dead.Values(), g.copier.copiedTo, w, jobs,
-		g.keys.blocks.Values(), g.source.local, g.cancelled.Keys(), g.cancelled.Values(),
+		g.keys.blocks.Values(), g.source.use, g.cancelled.Keys(), g.cancelled.Values(),
 		len(g.m.deletions), g.m.deletions["deleted"], g.copier.hasKafkaReader, g.order, g.failures.offsets(), g.failures.byOffset.Values(),
 	}
 }

@@ -62,7 +62,7 @@ func (q Queue) Ack(ctx context.Context, deliveries ...Delivery) error {
 	for i, d := range deliveries {
 		acks[i] = jobAck{offset: d.Offset, ackType: AckAccept, attempt: d.Attempt, nonce: d.Nonce}
 	}
-	return q.commit(ctx, func(m *machine) error {
+	return q.change(ctx, func(m *machine) error {
 		g := m.groups[q.name]
 		for _, d := range deliveries {
 			if err := m.checkDelivery(g, d); err != nil {
@@ -104,7 +104,7 @@ func (q Queue) UpdateEach(
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(updates[a].Offset, updates[b].Offset) })
 	results = make([]error, len(updates))
-	err = q.commit(ctx, func(m *machine) error {
+	err = q.change(ctx, func(m *machine) error {
 		for _, i := range order {
 			results[i] = q.update(m, ackType, connection, &updates[i])
 		}
@@ -115,7 +115,7 @@ func (q Queue) UpdateEach(
 
 // UpdateOne is UpdateEach for one job. It returns the Duration that was granted to a renewal.
 func (q Queue) UpdateOne(ctx context.Context, ackType int8, connection uint64, u Update) (time.Duration, error) {
-	err := q.commit(ctx, func(m *machine) error { return q.update(m, ackType, connection, &u) })
+	err := q.change(ctx, func(m *machine) error { return q.update(m, ackType, connection, &u) })
 	return u.Duration, err
 }
 
@@ -209,9 +209,21 @@ func (m *machine) atMost(offset ids.Offset) ids.Offset {
 // seek stores fromOldest as in Coverage, unless the group is Started.
 func (q Queue) seek(m *machine, to ids.Offset, ifNew, fromOldest bool) (position ids.Offset, moved bool, _ error) {
 	_, retired := m.deletions[q.name]
-	switch g, b := m.groups[q.name], m.bounds(); {
-	case g != nil && ifNew && !retired && g.coverage.Phase == Started:
+	if g := m.groups[q.name]; g != nil && ifNew && !retired && g.coverage.Phase == Started {
 		return g.position(), false, nil
+	}
+	if err := m.checkNotCopied(q.name); err != nil {
+		return 0, false, err
+	}
+	// Without a mark, a new queue on a read-only topic would pass for a copy. A worker must not start such a queue
+	// before the mirror has checked that the source has none.
+	besideSource := m.sourceOwns(q.name) != nil
+	if besideSource && ifNew {
+		if err := admitPoll(m, q.name); err != nil {
+			return 0, false, err
+		}
+	}
+	switch b := m.bounds(); {
 	case to == Latest:
 		to = b.HighWatermark
 	case to == Earliest:
@@ -233,7 +245,7 @@ func (q Queue) seek(m *machine, to ids.Offset, ifNew, fromOldest bool) (position
 	g.seek(to)
 	g.copier.noteReader(q.ReadsKafkaGroup)
 	// A seek with ifNew only gives a missing queue a default position, which a mirror may still replace.
-	if !ifNew {
+	if !ifNew || besideSource {
 		g.source.markLocal()
 	}
 	return to, true, nil

@@ -48,7 +48,7 @@ func (g *group) status() status {
 	s.Ready = len(g.ready) + g.waiting.count - s.Waiting
 	s.needed = g.firstNeeded()
 	g.addOrder(&s)
-	s.pause = g.pauseWarning(nowMs)
+	s.pause = cmp.Or(g.source.warning(nowMs), g.pauseWarning(nowMs))
 	s.Uncopied, s.copyProblem = g.copier.backlog()
 	return s
 }

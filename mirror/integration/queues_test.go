@@ -1,8 +1,11 @@
 package integration
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -129,6 +132,108 @@ func TestOnlyTheWaitingReminderRunsAfterAPromotion(t *testing.T) {
 			testutil.Must(t, standby.Redrive(ctx, 0, 0))
 		})
 	}
+}
+
+// runJobs claims and acknowledges the jobs of a queue on "jobs", and returns their number.
+func (m *mirrorTarget) runJobs(name string) int {
+	m.t.Helper()
+	q := m.native().Queue(client.Stream{Name: "jobs"}, name)
+	jobs, err := q.Poll(m.t.Context(), 0, client.PollOptions{MaxJobs: 100})
+	testutil.Must(m.t, err)
+	for _, job := range jobs {
+		testutil.Must(m.t, q.Ack(m.t.Context(), job))
+	}
+	return len(jobs)
+}
+
+func (m *mirrorTarget) awaitLag(name string, want int64) {
+	m.t.Helper()
+	q := m.native().Queue(client.Stream{Name: "jobs"}, name)
+	testutil.Within(m.t, time.Minute, func() error {
+		if info, err := q.Describe(m.t.Context(), 0); err != nil || info.Lag != want {
+			return fmt.Errorf("queue %s has %+v, %w, want the lag %d", name, info, err, want)
+		}
+		return nil
+	})
+}
+
+func TestCopiedQueueTakesNoClaimOrChangeUntilItsTopicIsWritable(t *testing.T) {
+	testutil.SlowWithRace(t)
+	memnet.Test(t, func(t *testing.T) {
+		source, m := startScheduling(t, 1)
+		ctx, jobs := t.Context(), client.Stream{Name: "jobs"}
+		source.produceDelayed(3, time.Now())
+		original := source.native().Queue(jobs, "w")
+		claimed, err := original.Poll(ctx, 0, client.PollOptions{MaxJobs: 2})
+		testutil.Must(t, err)
+		testutil.Must(t, original.DeadLetter(ctx, claimed[0]))
+		m.awaitLag("w", 3)
+
+		q := m.native().Queue(jobs, "w")
+		errorOf := func(_ any, err error) error { return err }
+		running := client.Job{Offset: 1}
+		for action, err := range map[string]error{
+			"poll": errorOf(q.Poll(ctx, 0, client.PollOptions{})), "join": q.Join(ctx, 0),
+			"ack": q.Ack(ctx, running), "nack": q.Nack(ctx, running, 0), "reject": q.DeadLetter(ctx, running),
+			"seek": errorOf(q.Seek(ctx, 0, client.Earliest())), "delete": errorOf(q.Delete(ctx, 0)),
+			"retire": errorOf(q.Retire(ctx, 0)), "redrive": q.Redrive(ctx, 0, 0), "discard": q.Discard(ctx, 0, 0),
+			"redrive all": errorOf(q.RedriveAll(ctx, 0)), "discard all": errorOf(q.DiscardAll(ctx, 0)),
+		} {
+			if err == nil || !strings.Contains(err.Error(), "mirror m copies this queue") {
+				t.Errorf("%s: got %v", action, err)
+			}
+		}
+		for _, action := range []string{"claim", "redrive", "discard"} {
+			body := map[string]string{"claim": "{}"}[action]
+			m.http().Expect(400, "mirror m copies this queue", "POST /topics/jobs/queues/w/"+action, cmp.Or(body, `{"all":true}`))
+		}
+		share := m.kafka(kgo.ShareGroup("w"), kgo.ConsumeTopics("jobs"))
+		waiting, cancel := context.WithTimeout(ctx, 20*time.Second)
+		defer cancel()
+		if fetches := share.PollFetches(waiting); fetches.NumRecords() > 0 || waiting.Err() == nil {
+			t.Errorf("a share consumer must wait, but got %d jobs and %v", fetches.NumRecords(), fetches.Err())
+		}
+		list := m.call(http.MethodGet, "/v1/tenants/default/namespaces/default/streams/jobs/queue-groups", nil)
+		if !strings.Contains(string(list), "its workers get no jobs") {
+			t.Errorf("the queue has no warning: %s", list)
+		}
+
+		testutil.Must(t, original.Ack(ctx, claimed[1]))
+		source.runJobs("w")
+		source.produce("jobs", "unfinished")
+		m.awaitLag("w", 1)
+		source.nodes[0].Kill()
+		m.failOver()
+		waiting, cancel = context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		if got := share.PollFetches(waiting).Records(); len(got) != 1 || string(got[0].Value) != "unfinished" {
+			t.Errorf("after the failover, the share consumer got %d jobs, want the unfinished one", len(got))
+		}
+	})
+}
+
+func TestQueueOfTheStandbyYieldsToANewOneOfTheSource(t *testing.T) {
+	testutil.SlowWithRace(t)
+	memnet.Test(t, func(t *testing.T) {
+		source, m := startScheduling(t, 1)
+		m.call(http.MethodPatch, mirrorPath, apitypes.MirrorSettings{ExcludeGroups: &[]string{"reports"}})
+		_, err := m.native().Queue(client.Stream{Name: "jobs"}, "w").Create(t.Context(), 0, client.Earliest())
+		testutil.Must(t, err)
+		if own, excluded := m.runJobs("w"), m.runJobs("reports"); own != 1 || excluded != 1 {
+			t.Fatalf("the queues that the mirror does not copy ran %d and %d jobs, want one each", own, excluded)
+		}
+		m.nodes[0].Restart()
+		source.produceDelayed(5, time.Now())
+		m.awaitLag("w", 5)
+		source.runJobs("w")
+		source.runJobs("reports")
+		m.awaitLag("w", 0)
+		m.failOver()
+		m.awaitState("jobs", apitypes.MirrorStopped)
+		if copied, excluded := m.runJobs("w"), m.runJobs("reports"); copied != 0 || excluded != 5 {
+			t.Errorf("the copied queue ran %d jobs, want 0; the excluded one ran %d, want 5", copied, excluded)
+		}
+	})
 }
 
 // produceDelayed writes n records to the topic "jobs" that are due at the given time.

@@ -45,7 +45,12 @@ type topicStart struct {
 // NewSharePoller is like NewPoller, but creates a missing queue by the start rule of its share group. It returns
 // ErrNoGroup if the next fetch should try again.
 func (q Queue) NewSharePoller(ctx context.Context, req PollRequest, start *ShareStart) (*Poller, error) {
-	return q.newPoller(ctx, req, func(ctx context.Context) error { return q.startShared(ctx, start) })
+	p, err := q.newPoller(ctx, req, func(ctx context.Context) error { return q.startShared(ctx, start) })
+	// Clients have no error code for this, and would exit on an unexpected one. The queue's status has a warning.
+	if _, isCopy := errors.AsType[*metadata.CopiedQueueError](err); isCopy {
+		return nil, ErrNoGroup
+	}
+	return p, err
 }
 
 func (q Queue) startShared(ctx context.Context, start *ShareStart) error {
