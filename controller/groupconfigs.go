@@ -8,12 +8,26 @@ import (
 )
 
 func setGroupConfig(b *metadata.Builder, cmd metadata.SetGroupConfig) error {
-	m := b.Current()
-	c, err := cmd.Resolve(m)
+	c, err := cmd.Resolve(b.Current())
 	if err != nil {
 		return err
 	}
-	growth := c.Bytes()
+	return putGroupConfig(b, c)
+}
+
+func copySettings(b *metadata.Builder, mirror *metadata.Mirror, s *metadata.SourceSettings) error {
+	if err := b.Current().MetadataVersion().Require(metadata.MetadataV4, "copying settings"); err != nil {
+		return err
+	}
+	c, _, err := s.Resolve(b.Current(), mirror)
+	if c == nil || err != nil {
+		return err
+	}
+	return putGroupConfig(b, c)
+}
+
+func putGroupConfig(b *metadata.Builder, c *metadata.GroupConfig) error {
+	m, growth := b.Current(), c.Bytes()
 	if old := c.In(m); old.IsSet() {
 		growth -= old.Bytes()
 	}

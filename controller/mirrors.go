@@ -130,6 +130,9 @@ func (s *state) syncMirror(b *metadata.Builder, c metadata.SyncMirror) (res meta
 			res.Items[i].Err = s.updateMirroredTopic(b, mirror, t)
 		}
 	}
+	for i := range c.Settings {
+		res.Items = append(res.Items, metadata.ItemResult{Err: copySettings(b, mirror, &c.Settings[i])})
+	}
 	editReservations(b, c.Name, c.Reserve, c.Release)
 	return res
 }

@@ -150,6 +150,7 @@ func (d *configDescriber) describeTopic(
 		}
 		out.Configs = append(out.Configs, positions...)
 	}
+	out.Configs = append(out.Configs, d.describeQueueSettings(t, requested.ConfigNames)...)
 	state, err := describeQueueState(d.c, t, requested.ConfigNames)
 	if err != nil {
 		return err

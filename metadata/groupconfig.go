@@ -33,7 +33,7 @@ func (c *GroupConfig) IsSet() bool { return len(c.Values) > 0 }
 func (c *GroupConfig) Bytes() int {
 	const valueBytes = 64
 	longBytes := len(c.DeadLetterTopic()) + len(c.Values[deadLetterSources]) + len(c.Values[orderSources]) +
-		len(c.Values[deadLetterAuthor])
+		len(c.Values[deadLetterAuthor]) + len(c.Values[copiedSettings])
 	return textBytes(c.Tenant, c.Group) + longBytes + valueBytes*len(c.Settings())
 }
 
@@ -88,9 +88,14 @@ func (m *Image) GroupConfigs(tenant string) iter.Seq[*GroupConfig] {
 	return takeWhile(from, func(c *GroupConfig) bool { return c.Tenant == tenant })
 }
 
+// GroupConfigsOn is like GroupConfigs for the queues of one topic. For the zero ID, it iterates over the Kafka groups.
+func (m *Image) GroupConfigsOn(tenant string, topic ids.TopicID) iter.Seq[*GroupConfig] {
+	from := ascend(m.groupConfigs, &GroupConfig{Tenant: tenant, Topic: topic}, true)
+	return takeWhile(from, func(c *GroupConfig) bool { return c.Tenant == tenant && c.Topic == topic })
+}
+
 func (b *Builder) deleteQueueConfigs(t *Topic) {
-	from := ascend(b.m.groupConfigs, &GroupConfig{Tenant: t.Tenant, Topic: t.ID}, true)
-	for _, c := range slices.Collect(takeWhile(from, func(c *GroupConfig) bool { return c.Topic == t.ID })) {
+	for _, c := range slices.Collect(b.m.GroupConfigsOn(t.Tenant, t.ID)) {
 		deleteRule(b, &b.m.groupConfigs, c)
 	}
 }
@@ -122,7 +127,7 @@ func (s SetGroupConfig) Resolve(m *Image) (*GroupConfig, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(s.resolveDeadLetters(m, c), s.resolveOrder(c)); err != nil {
+	if err := cmp.Or(s.resolveDeadLetters(m, c), s.resolveOrder(c), c.keepCopied(m)); err != nil {
 		return nil, err
 	}
 	return c, nil
@@ -152,9 +157,16 @@ func (s SetGroupConfig) applyChanges(m *Image) (*GroupConfig, error) {
 			return nil, err
 		}
 	}
-	tooSlow := c.HeartbeatInterval() >= c.SessionTimeout() || c.ShareHeartbeatInterval() >= c.ShareSessionTimeout()
-	if s.Topic.IsZero() && tooSlow {
-		return nil, errcode.Newf(errcode.InvalidConfig, "the heartbeat interval must be less than the session timeout")
+	if err := c.checkIntervals(); err != nil {
+		return nil, err
 	}
 	return &c, nil
+}
+
+func (c *GroupConfig) checkIntervals() error {
+	tooSlow := c.HeartbeatInterval() >= c.SessionTimeout() || c.ShareHeartbeatInterval() >= c.ShareSessionTimeout()
+	if c.Topic.IsZero() && tooSlow {
+		return errcode.Newf(errcode.InvalidConfig, "the heartbeat interval must be less than the session timeout")
+	}
+	return nil
 }

@@ -28,11 +28,14 @@ const (
 // Kafka group's config applies only to the topics that its author could read.
 func QueueOrderOf(m *Image, t *Topic, group string) string {
 	order := QueueConfig(m, t, group).Order()
-	if c := m.GroupConfig(t.Tenant, group); order == "" && coversTopic(c.Values[orderSources], t) {
+	if c := m.GroupConfig(t.Tenant, group); order == "" && c.OrdersTopic(t) {
 		order = c.Order()
 	}
 	return cmp.Or(order, OrderNone)
 }
+
+// OrdersTopic is like CopiesFrom, for the GroupOrder of c.
+func (c *GroupConfig) OrdersTopic(t *Topic) bool { return coversTopic(c.Values[orderSources], t) }
 
 // Order returns the order that c sets, or "".
 func (c *GroupConfig) Order() string { return cmp.Or(c.Values[QueueOrder], c.Values[GroupOrder]) }

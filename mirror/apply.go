@@ -29,6 +29,9 @@ type appliedSnapshot struct {
 	Starts []copiedOffset // the source's log start offsets
 	// Unreadable lists the waiting groups whose offsets the source has denied, omitted or garbled.
 	Unreadable []waitingGroup
+	// Abandoned lists the waiting groups whose source has not responded for maxStoppedWait. It requires metadata
+	// version 4.
+	Abandoned []waitingGroup
 }
 
 // apply stores the offsets of a snapshot that has no blocker. It describes the failures that delay a promotion.

@@ -220,10 +220,7 @@ func (d *discovery) readConfigs(ctx context.Context, c *client, topics []*source
 	if err != nil {
 		return err
 	}
-	results := map[string]*kmsg.DescribeConfigsResponseResource{}
-	for i := range resp.Resources {
-		results[resp.Resources[i].ResourceName] = &resp.Resources[i]
-	}
+	results := indexResources(resp)
 	for _, t := range topics {
 		switch r := results[t.name]; {
 		case r == nil:

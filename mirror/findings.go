@@ -68,6 +68,7 @@ func checkStop(
 	c.checkGroups()
 	c.checkSchemas()
 	c.checkSchedules()
+	c.checkSettings()
 	for _, kind := range mirrortypes.FindingKinds() {
 		if n := c.omitted[kind] - maxFindingsOfKind; n > 0 {
 			c.Findings = append(c.Findings, mirrortypes.MirrorFinding{
@@ -259,6 +260,45 @@ func (c *stopCheck) checkGroups() {
 		c.add(mirrortypes.FindingOffsets, "", false,
 			"no group's offsets are copied: if the source has groups, its user needs the permission Describe on them")
 	}
+}
+
+// neverCopied lists what no mirror copies. Together with the findings, it covers all state of a topic, a group, a queue
+// and a schedule; see docs/reference/mirrors.md.
+var neverCopied = []string{
+	"users, ACLs, API tokens and quotas",
+	"the defaults of the source's nodes, such as those for queues",
+	"the number of replicas, and transactional IDs",
+	"the claims, attempts and errors of jobs",
+	"the authors of schedules and of dead-letter settings",
+	"caches, locks, in-memory topics, and streams without a Kafka name",
+}
+
+func (c *stopCheck) checkSettings() {
+	for _, omitted := range c.tracked.OmittedSettings {
+		if omitted.Topic == "" || c.selects(omitted.Topic) {
+			c.add(mirrortypes.FindingSettings, omitted.Topic, false, "%s", omitted.Text)
+		}
+	}
+	c.NotCopied = slices.Clone(neverCopied)
+	if c.m.Registry.URL == "" {
+		c.NotCopied = append(c.NotCopied, "schemas, because the mirror has no --source-registry")
+	}
+	if len(c.m.Groups)+len(c.m.ExcludeGroups) > 0 {
+		c.NotCopied = append(c.NotCopied, "the groups and queues that --groups and --exclude-groups leave out")
+	}
+	topics := map[mirrortypes.MirrorSkipped][]string{} // by config and reason
+	for _, s := range c.tracked.Skipped {
+		if s.Config != "" && c.selects(s.Topic) {
+			key := mirrortypes.MirrorSkipped{Config: s.Config, Reason: s.Reason}
+			topics[key] = append(topics[key], s.Topic)
+		}
+	}
+	var configs []string
+	for s, names := range topics {
+		configs = append(configs, fmt.Sprintf("%s of %s: %s", s.Config, listTopics(names), s.Reason))
+	}
+	slices.Sort(configs)
+	c.NotCopied = append(c.NotCopied, firstListed(configs)...)
 }
 
 func (c *stopCheck) checkSchemas() {

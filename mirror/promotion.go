@@ -104,6 +104,9 @@ func (t *tracker) promote(
 			return errors.New(finding.Text)
 		}
 	}
+	if err := cmp.Or(r.queueSettings.err, r.groupSettings.err); err != nil {
+		return err
+	}
 	if m.Registry.URL != "" {
 		if err := t.copyLastSchemas(ctx, m, control, r, snap); err != nil {
 			return err

@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,6 +28,7 @@ type topicQueues struct {
 	extent    string            // the value of metadata.ConfigQueuePositions; empty if the source's release lacks it
 	// offersState is set if the source can send the whole state of its queues.
 	offersState bool
+	settings    topicSettings
 	err         error
 }
 
@@ -42,7 +42,10 @@ func readQueues(ctx context.Context, c *client, topics []*metadata.Topic) (_ map
 			found[t.FullName()] = topicQueues{err: errNoResult}
 			req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
 				ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t.FullName(),
-				ConfigNames: []string{metadata.ConfigConsistency, metadata.ConfigQueuePositions, metadata.ConfigQueueState},
+				ConfigNames: []string{
+					metadata.ConfigConsistency, metadata.ConfigQueuePositions, metadata.ConfigQueueState,
+					metadata.ConfigQueueSettings,
+				},
 			})
 		}
 		resp, err := req.RequestWith(ctx, c)
@@ -74,17 +77,14 @@ func readQueues(ctx context.Context, c *client, topics []*metadata.Topic) (_ map
 }
 
 func parseQueues(configs []kmsg.DescribeConfigsResponseResourceConfig) (q topicQueues, isFelix bool) {
-	q.positions, q.extent = map[string]string{}, valueOf(configs, metadata.ConfigQueuePositions)
+	q.positions = valuesBelow(configs, metadata.ConfigQueuePositions)
+	q.extent = valueOf(configs, metadata.ConfigQueuePositions)
+	q.retired = slices.Sorted(maps.Keys(valuesBelow(configs, metadata.ConfigRetiredQueue)))
 	q.offersState = valueOf(configs, metadata.ConfigQueueState) != "" // a source supports all earlier formats
-	for _, c := range configs {
-		isFelix = isFelix || c.Name == metadata.ConfigConsistency
-		if name, ok := strings.CutPrefix(c.Name, metadata.ConfigQueuePositions+"."); ok {
-			q.positions[name] = *cmp.Or(c.Value, new(""))
-		}
-		if name, ok := strings.CutPrefix(c.Name, metadata.ConfigRetiredQueue+"."); ok {
-			q.retired = append(q.retired, name)
-		}
-	}
+	q.settings = parseSettings(configs)
+	isFelix = slices.ContainsFunc(configs, func(c kmsg.DescribeConfigsResponseResourceConfig) bool {
+		return c.Name == metadata.ConfigConsistency
+	})
 	return q, isFelix
 }
 

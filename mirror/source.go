@@ -174,6 +174,20 @@ func (c *client) metadata(ctx context.Context, names []string) (*kmsg.MetadataRe
 	return resp, c.source.checkCluster("a broker", resp)
 }
 
+// versions returns the newest version of each request that a broker of the source supports.
+func (c *client) versions(ctx context.Context) (*kversion.Versions, error) {
+	req := kmsg.NewPtrApiVersionsRequest()
+	req.ClientSoftwareName, req.ClientSoftwareVersion = "felix-mirror", "1"
+	resp, err := req.RequestWith(ctx, c)
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err != nil {
+		return nil, explain("the source", err)
+	}
+	return kversion.FromApiVersionsResponse(resp), nil
+}
+
 // confirmCluster returns nil if a broker responds with the cluster ID of the source. c may be nil.
 func (c *client) confirmCluster(ctx context.Context) error {
 	const problem = "the source's brokers must confirm its cluster ID first"

@@ -92,6 +92,7 @@ type trackerStatus struct {
 	// These are from the latest reading, even if it has not applied.
 	Delays           []note   // see sourceSnapshot.delays
 	Risks            []note   // groups and queues that may start at the wrong place after a stop
+	OmittedSettings  []note   // of queues and groups
 	GroupsOnSource   []string // which have members there
 	UnreadableGroups []string // the problem of each waiting group whose offsets the source withholds
 }
@@ -112,6 +113,8 @@ type round struct {
 	foreignSource   bool      // the source is known not to be Felix
 	newGroups       string    // the result of checkNewGroups
 	offline         error     // the result of checkCoordinators
+
+	queueSettings, groupSettings settingsCopy // the latest of each
 }
 
 func (t *tracker) current() trackerStatus {
@@ -260,6 +263,7 @@ func (t *tracker) publishFindings(
 		more := fmt.Sprintf("%d more groups or queues may lack a position", len(risks)-maxRisks)
 		risks = append(risks[:maxRisks], note{Text: more})
 	}
+	omitted := slices.Concat(r.groupSettings.omitted, r.queueSettings.omitted)
 	running := slices.DeleteFunc(slices.Sorted(maps.Keys(snap.groups)), func(name string) bool {
 		return !snap.groups[name].running()
 	})
@@ -270,6 +274,7 @@ func (t *tracker) publishFindings(
 		}
 		if snap.problem == "" { // a failover and a removal use what was last known
 			s.Risks, s.GroupsOnSource = risks, firstListed(running)
+			s.OmittedSettings = omitted[:min(len(omitted), maxRisks)]
 		}
 		if snap.problem == "" && s.OffsetsProblem != "" {
 			// No snapshot has applied to replace these, so report only what the latest reading confirms.
@@ -339,6 +344,7 @@ func (t *tracker) read(ctx context.Context, m *metadata.Mirror, control *client,
 	if allConfigs {
 		r.configsRead, r.newGroups = time.Now(), checkNewGroups(limited, control, m)
 	}
+	t.copySettings(limited, m, control, r, snap, d.found, allConfigs)
 	snap.postponed = r.checkPostponed(d, time.Now())
 	topics := m.TopicsIn(t.opts.Controller.Image())
 	t.publishUncopied(d, topics)
@@ -547,12 +553,16 @@ func (t *tracker) storeProgress(ctx context.Context, m *metadata.Mirror) {
 func (t *tracker) propose(
 	ctx context.Context, m *metadata.Mirror, changes []metadata.SourceTopic,
 ) ([]metadata.ItemResult, error) {
+	return t.sync(ctx, m, metadata.SyncMirror{Topics: changes})
+}
+
+// sync proposes a command for m.
+func (t *tracker) sync(ctx context.Context, m *metadata.Mirror, c metadata.SyncMirror) ([]metadata.ItemResult, error) {
+	c.Name, c.ClusterID = m.Name, m.ClusterID
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
 	// The guard applies the limit on the metadata's memory, which a source with very many topics could exceed.
-	cmd := metadata.Guarded{
-		Tenant: m.Tenant, Operator: true, Command: metadata.SyncMirror{Name: m.Name, ClusterID: m.ClusterID, Topics: changes},
-	}
+	cmd := metadata.Guarded{Tenant: m.Tenant, Operator: true, Command: c}
 	if tenant := t.opts.Controller.Image().Tenant(m.Tenant); tenant != nil {
 		cmd.Incarnation = tenant.Incarnation
 	}

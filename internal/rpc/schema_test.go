@@ -28,6 +28,8 @@ var addedCalls = testutil.Schema{
 // ignorableFields holds the fields of responses that were added after the last release without a metadata version.
 // Each maps to testutil.Ignorable.
 var ignorableFields = testutil.Schema{
+	"felix.rpc.MirrorDiscovery: repeated MirrorNote omitted_settings = 400": testutil.Ignorable,
+
 	"felix.rpc.QueueInfo: uint32 phase = 400":        testutil.Ignorable,
 	"felix.rpc.QueueInfo: bool from_oldest = 401":    testutil.Ignorable,
 	"felix.rpc.QueueInfo: bool complete = 402":       testutil.Ignorable,

@@ -148,13 +148,15 @@ type AbortedTransaction struct {
 type MirrorCheck struct {
 	Topics   []string        `json:"topics"` // that would become writable
 	Findings []MirrorFinding `json:"findings"`
+	// NotCopied describes what the mirror leaves to the operator by design. Unlike a finding, it is not a problem.
+	NotCopied []string `json:"not_copied,omitzero"`
 	// ReadAgeMillis is the age of the reading of the source that the findings rest on. It is absent if there is none.
 	ReadAgeMillis *int64 `json:"read_age_ms,omitzero"`
 }
 
 // MirrorFinding is one result of a MirrorCheck.
 type MirrorFinding struct {
-	Kind  string `json:"kind" jsonschema:"enum=source,enum=not_copied,enum=failed,enum=deleted,enum=lag,enum=written,enum=transaction,enum=offsets,enum=group,enum=schemas,enum=schedules"`
+	Kind  string `json:"kind" jsonschema:"enum=source,enum=not_copied,enum=failed,enum=deleted,enum=lag,enum=written,enum=transaction,enum=offsets,enum=group,enum=schemas,enum=schedules,enum=settings"`
 	Topic string `json:"topic,omitzero"`
 	// Blocks is set if a promotion is refused because of it. Nothing blocks a failover.
 	Blocks bool   `json:"blocks"`
@@ -174,13 +176,14 @@ const (
 	FindingGroup       = "group"       // a group runs on both clusters, or may start at the wrong place
 	FindingSchemas     = "schemas"     // schemas are missing
 	FindingSchedules   = "schedules"   // schedules may tick on both clusters, or their copy is incomplete or old
+	FindingSettings    = "settings"    // a setting of a queue or a group is not copied
 )
 
 // FindingKinds returns the values of MirrorFinding.Kind.
 func FindingKinds() []string {
 	return []string{
 		FindingSource, FindingNotCopied, FindingFailed, FindingDeleted, FindingLag, FindingWritten, FindingTransaction,
-		FindingOffsets, FindingGroup, FindingSchemas, FindingSchedules,
+		FindingOffsets, FindingGroup, FindingSchemas, FindingSchedules, FindingSettings,
 	}
 }
 

@@ -174,6 +174,9 @@ func (s *mirrorStop) printFindings(check *apitypes.MirrorCheck, dryRun bool) err
 			return err
 		}
 	}
+	if dryRun && len(check.NotCopied) > 0 && !s.WantsJSON() {
+		s.Infof("these are not copied:\n  %s", strings.Join(check.NotCopied, "\n  "))
+	}
 	switch {
 	case len(refusals) > 0 && dryRun:
 		return cli.RejectedErrorf("the promotion would be refused")

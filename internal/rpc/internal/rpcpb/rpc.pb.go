@@ -15582,6 +15582,7 @@ type AppliedSnapshot struct {
 	Admit         []*WaitingGroup        `protobuf:"bytes,2,rep,name=admit" json:"admit,omitempty"`
 	Starts        []*CopiedOffset        `protobuf:"bytes,3,rep,name=starts" json:"starts,omitempty"`
 	Unreadable    []*WaitingGroup        `protobuf:"bytes,4,rep,name=unreadable" json:"unreadable,omitempty"`
+	Abandoned     []*WaitingGroup        `protobuf:"bytes,400,rep,name=abandoned" json:"abandoned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -15633,6 +15634,13 @@ func (x *AppliedSnapshot) GetStarts() []*CopiedOffset {
 func (x *AppliedSnapshot) GetUnreadable() []*WaitingGroup {
 	if x != nil {
 		return x.Unreadable
+	}
+	return nil
+}
+
+func (x *AppliedSnapshot) GetAbandoned() []*WaitingGroup {
+	if x != nil {
+		return x.Abandoned
 	}
 	return nil
 }
@@ -15792,6 +15800,7 @@ type MirrorDiscovery struct {
 	SchemasProgress  *string                `protobuf:"bytes,312,opt,name=schemas_progress,json=schemasProgress" json:"schemas_progress,omitempty"`
 	SchedulesChecked *bool                  `protobuf:"varint,320,opt,name=schedules_checked,json=schedulesChecked" json:"schedules_checked,omitempty"`
 	Schedules        []*MirrorSchedules     `protobuf:"bytes,321,rep,name=schedules" json:"schedules,omitempty"`
+	OmittedSettings  []*MirrorNote          `protobuf:"bytes,400,rep,name=omitted_settings,json=omittedSettings" json:"omitted_settings,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -16025,6 +16034,13 @@ func (x *MirrorDiscovery) GetSchedulesChecked() bool {
 func (x *MirrorDiscovery) GetSchedules() []*MirrorSchedules {
 	if x != nil {
 		return x.Schedules
+	}
+	return nil
+}
+
+func (x *MirrorDiscovery) GetOmittedSettings() []*MirrorNote {
+	if x != nil {
+		return x.OmittedSettings
 	}
 	return nil
 }
@@ -17084,6 +17100,7 @@ type SyncMirror struct {
 	Topics        []*SourceTopic         `protobuf:"bytes,3,rep,name=topics" json:"topics,omitempty"`
 	Reserve       []string               `protobuf:"bytes,20,rep,name=reserve" json:"reserve,omitempty"`
 	Release       []string               `protobuf:"bytes,21,rep,name=release" json:"release,omitempty"`
+	Settings      []*SourceSettings      `protobuf:"bytes,400,rep,name=settings" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -17153,6 +17170,97 @@ func (x *SyncMirror) GetRelease() []string {
 	return nil
 }
 
+func (x *SyncMirror) GetSettings() []*SourceSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+type SourceSettings struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Topic            []byte                 `protobuf:"bytes,400,opt,name=topic" json:"topic,omitempty"`
+	Group            *string                `protobuf:"bytes,401,opt,name=group" json:"group,omitempty"`
+	Values           map[string]string      `protobuf:"bytes,402,rep,name=values" json:"values,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Absent           *bool                  `protobuf:"varint,403,opt,name=absent" json:"absent,omitempty"`
+	OrderTopics      []string               `protobuf:"bytes,404,rep,name=order_topics,json=orderTopics" json:"order_topics,omitempty"`
+	DeadLetterTopics []string               `protobuf:"bytes,405,rep,name=dead_letter_topics,json=deadLetterTopics" json:"dead_letter_topics,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *SourceSettings) Reset() {
+	*x = SourceSettings{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SourceSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SourceSettings) ProtoMessage() {}
+
+func (x *SourceSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SourceSettings.ProtoReflect.Descriptor instead.
+func (*SourceSettings) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{239}
+}
+
+func (x *SourceSettings) GetTopic() []byte {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
+}
+
+func (x *SourceSettings) GetGroup() string {
+	if x != nil && x.Group != nil {
+		return *x.Group
+	}
+	return ""
+}
+
+func (x *SourceSettings) GetValues() map[string]string {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+func (x *SourceSettings) GetAbsent() bool {
+	if x != nil && x.Absent != nil {
+		return *x.Absent
+	}
+	return false
+}
+
+func (x *SourceSettings) GetOrderTopics() []string {
+	if x != nil {
+		return x.OrderTopics
+	}
+	return nil
+}
+
+func (x *SourceSettings) GetDeadLetterTopics() []string {
+	if x != nil {
+		return x.DeadLetterTopics
+	}
+	return nil
+}
+
 type SourceTopic struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            []byte                 `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
@@ -17169,7 +17277,7 @@ type SourceTopic struct {
 
 func (x *SourceTopic) Reset() {
 	*x = SourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17181,7 +17289,7 @@ func (x *SourceTopic) String() string {
 func (*SourceTopic) ProtoMessage() {}
 
 func (x *SourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17194,7 +17302,7 @@ func (x *SourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceTopic.ProtoReflect.Descriptor instead.
 func (*SourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{239}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *SourceTopic) GetId() []byte {
@@ -17267,7 +17375,7 @@ type NewSourceTopic struct {
 
 func (x *NewSourceTopic) Reset() {
 	*x = NewSourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17279,7 +17387,7 @@ func (x *NewSourceTopic) String() string {
 func (*NewSourceTopic) ProtoMessage() {}
 
 func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17292,7 +17400,7 @@ func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSourceTopic.ProtoReflect.Descriptor instead.
 func (*NewSourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{240}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *NewSourceTopic) GetName() string {
@@ -17347,7 +17455,7 @@ type ReportTierStore struct {
 
 func (x *ReportTierStore) Reset() {
 	*x = ReportTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17359,7 +17467,7 @@ func (x *ReportTierStore) String() string {
 func (*ReportTierStore) ProtoMessage() {}
 
 func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17372,7 +17480,7 @@ func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTierStore.ProtoReflect.Descriptor instead.
 func (*ReportTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{241}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *ReportTierStore) GetBroker() int32 {
@@ -17400,7 +17508,7 @@ type RecordCommits struct {
 
 func (x *RecordCommits) Reset() {
 	*x = RecordCommits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17412,7 +17520,7 @@ func (x *RecordCommits) String() string {
 func (*RecordCommits) ProtoMessage() {}
 
 func (x *RecordCommits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17425,7 +17533,7 @@ func (x *RecordCommits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordCommits.ProtoReflect.Descriptor instead.
 func (*RecordCommits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{242}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{243}
 }
 
 func (x *RecordCommits) GetTopic() []byte {
@@ -17459,7 +17567,7 @@ type RecordDelay struct {
 
 func (x *RecordDelay) Reset() {
 	*x = RecordDelay{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17471,7 +17579,7 @@ func (x *RecordDelay) String() string {
 func (*RecordDelay) ProtoMessage() {}
 
 func (x *RecordDelay) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17484,7 +17592,7 @@ func (x *RecordDelay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordDelay.ProtoReflect.Descriptor instead.
 func (*RecordDelay) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{243}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{244}
 }
 
 func (x *RecordDelay) GetTopic() []byte {
@@ -17516,7 +17624,7 @@ type ClaimTierStore struct {
 
 func (x *ClaimTierStore) Reset() {
 	*x = ClaimTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17528,7 +17636,7 @@ func (x *ClaimTierStore) String() string {
 func (*ClaimTierStore) ProtoMessage() {}
 
 func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17541,7 +17649,7 @@ func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimTierStore.ProtoReflect.Descriptor instead.
 func (*ClaimTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{244}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{245}
 }
 
 func (x *ClaimTierStore) GetBroker() int32 {
@@ -17606,7 +17714,7 @@ type UpdateTier struct {
 
 func (x *UpdateTier) Reset() {
 	*x = UpdateTier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17618,7 +17726,7 @@ func (x *UpdateTier) String() string {
 func (*UpdateTier) ProtoMessage() {}
 
 func (x *UpdateTier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17631,7 +17739,7 @@ func (x *UpdateTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateTier.ProtoReflect.Descriptor instead.
 func (*UpdateTier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{245}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{246}
 }
 
 func (x *UpdateTier) GetShard() *ShardID {
@@ -17678,7 +17786,7 @@ type FinishTierDeletion struct {
 
 func (x *FinishTierDeletion) Reset() {
 	*x = FinishTierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17690,7 +17798,7 @@ func (x *FinishTierDeletion) String() string {
 func (*FinishTierDeletion) ProtoMessage() {}
 
 func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17703,7 +17811,7 @@ func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishTierDeletion.ProtoReflect.Descriptor instead.
 func (*FinishTierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{246}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{247}
 }
 
 func (x *FinishTierDeletion) GetTierDeletion() *TierDeletion {
@@ -17734,7 +17842,7 @@ type Tier struct {
 
 func (x *Tier) Reset() {
 	*x = Tier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17746,7 +17854,7 @@ func (x *Tier) String() string {
 func (*Tier) ProtoMessage() {}
 
 func (x *Tier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17759,7 +17867,7 @@ func (x *Tier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tier.ProtoReflect.Descriptor instead.
 func (*Tier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{247}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{248}
 }
 
 func (x *Tier) GetGeneration() uint64 {
@@ -17863,7 +17971,7 @@ type EpochStart struct {
 
 func (x *EpochStart) Reset() {
 	*x = EpochStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17875,7 +17983,7 @@ func (x *EpochStart) String() string {
 func (*EpochStart) ProtoMessage() {}
 
 func (x *EpochStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17888,7 +17996,7 @@ func (x *EpochStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochStart.ProtoReflect.Descriptor instead.
 func (*EpochStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{248}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{249}
 }
 
 func (x *EpochStart) GetEpoch() int32 {
@@ -17915,7 +18023,7 @@ type TakeoverStart struct {
 
 func (x *TakeoverStart) Reset() {
 	*x = TakeoverStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17927,7 +18035,7 @@ func (x *TakeoverStart) String() string {
 func (*TakeoverStart) ProtoMessage() {}
 
 func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17940,7 +18048,7 @@ func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeoverStart.ProtoReflect.Descriptor instead.
 func (*TakeoverStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{249}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{250}
 }
 
 func (x *TakeoverStart) GetTakeover() uint32 {
@@ -17968,7 +18076,7 @@ type TierStore struct {
 
 func (x *TierStore) Reset() {
 	*x = TierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17980,7 +18088,7 @@ func (x *TierStore) String() string {
 func (*TierStore) ProtoMessage() {}
 
 func (x *TierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17993,7 +18101,7 @@ func (x *TierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStore.ProtoReflect.Descriptor instead.
 func (*TierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{250}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{251}
 }
 
 func (x *TierStore) GetId() string {
@@ -18030,7 +18138,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18042,7 +18150,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18055,7 +18163,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{251}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{252}
 }
 
 func (x *Claim) GetTakeover() uint32 {
@@ -18103,7 +18211,7 @@ type TierDeletion struct {
 
 func (x *TierDeletion) Reset() {
 	*x = TierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18115,7 +18223,7 @@ func (x *TierDeletion) String() string {
 func (*TierDeletion) ProtoMessage() {}
 
 func (x *TierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18128,7 +18236,7 @@ func (x *TierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierDeletion.ProtoReflect.Descriptor instead.
 func (*TierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{252}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{253}
 }
 
 func (x *TierDeletion) GetTopic() []byte {
@@ -18163,7 +18271,7 @@ type ReportMirroredShard struct {
 
 func (x *ReportMirroredShard) Reset() {
 	*x = ReportMirroredShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18175,7 +18283,7 @@ func (x *ReportMirroredShard) String() string {
 func (*ReportMirroredShard) ProtoMessage() {}
 
 func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18188,7 +18296,7 @@ func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirroredShard.ProtoReflect.Descriptor instead.
 func (*ReportMirroredShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{253}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{254}
 }
 
 func (x *ReportMirroredShard) GetBroker() int32 {
@@ -18271,7 +18379,7 @@ type AbortedTransaction struct {
 
 func (x *AbortedTransaction) Reset() {
 	*x = AbortedTransaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18283,7 +18391,7 @@ func (x *AbortedTransaction) String() string {
 func (*AbortedTransaction) ProtoMessage() {}
 
 func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18296,7 +18404,7 @@ func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortedTransaction.ProtoReflect.Descriptor instead.
 func (*AbortedTransaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{254}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{255}
 }
 
 func (x *AbortedTransaction) GetProducerId() int64 {
@@ -18323,7 +18431,7 @@ type ShardTimes_ShardTime struct {
 
 func (x *ShardTimes_ShardTime) Reset() {
 	*x = ShardTimes_ShardTime{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18335,7 +18443,7 @@ func (x *ShardTimes_ShardTime) String() string {
 func (*ShardTimes_ShardTime) ProtoMessage() {}
 
 func (x *ShardTimes_ShardTime) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18375,7 +18483,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[262]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18387,7 +18495,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[262]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18427,7 +18535,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[262]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[263]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18439,7 +18547,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[262]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[263]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18479,7 +18587,7 @@ type FindIDsRequest_Body struct {
 
 func (x *FindIDsRequest_Body) Reset() {
 	*x = FindIDsRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[263]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[264]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18491,7 +18599,7 @@ func (x *FindIDsRequest_Body) String() string {
 func (*FindIDsRequest_Body) ProtoMessage() {}
 
 func (x *FindIDsRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[263]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[264]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18530,7 +18638,7 @@ type FoundIDs_Result struct {
 
 func (x *FoundIDs_Result) Reset() {
 	*x = FoundIDs_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[264]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[265]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18542,7 +18650,7 @@ func (x *FoundIDs_Result) String() string {
 func (*FoundIDs_Result) ProtoMessage() {}
 
 func (x *FoundIDs_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[264]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[265]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18583,7 +18691,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[265]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[266]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18595,7 +18703,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[265]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[266]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18691,7 +18799,7 @@ type CacheRequest_CallWithSteps struct {
 
 func (x *CacheRequest_CallWithSteps) Reset() {
 	*x = CacheRequest_CallWithSteps{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[266]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[267]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18703,7 +18811,7 @@ func (x *CacheRequest_CallWithSteps) String() string {
 func (*CacheRequest_CallWithSteps) ProtoMessage() {}
 
 func (x *CacheRequest_CallWithSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[266]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[267]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18744,7 +18852,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[267]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[268]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18756,7 +18864,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[267]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[268]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18811,7 +18919,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[268]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[269]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18823,7 +18931,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[268]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[269]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18921,7 +19029,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[269]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[270]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18933,7 +19041,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[269]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[270]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18987,7 +19095,7 @@ type HTTPRequest_RecordID struct {
 
 func (x *HTTPRequest_RecordID) Reset() {
 	*x = HTTPRequest_RecordID{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[270]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[271]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18999,7 +19107,7 @@ func (x *HTTPRequest_RecordID) String() string {
 func (*HTTPRequest_RecordID) ProtoMessage() {}
 
 func (x *HTTPRequest_RecordID) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[270]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[271]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19040,7 +19148,7 @@ type HTTPRequest_Delivery struct {
 
 func (x *HTTPRequest_Delivery) Reset() {
 	*x = HTTPRequest_Delivery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[271]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[272]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19052,7 +19160,7 @@ func (x *HTTPRequest_Delivery) String() string {
 func (*HTTPRequest_Delivery) ProtoMessage() {}
 
 func (x *HTTPRequest_Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[271]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[272]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19122,7 +19230,7 @@ type HTTPRequest_Operation struct {
 
 func (x *HTTPRequest_Operation) Reset() {
 	*x = HTTPRequest_Operation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[272]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[273]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19134,7 +19242,7 @@ func (x *HTTPRequest_Operation) String() string {
 func (*HTTPRequest_Operation) ProtoMessage() {}
 
 func (x *HTTPRequest_Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[272]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[273]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19337,7 +19445,7 @@ type HTTPResult_RecordOutcome struct {
 
 func (x *HTTPResult_RecordOutcome) Reset() {
 	*x = HTTPResult_RecordOutcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[273]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[274]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19349,7 +19457,7 @@ func (x *HTTPResult_RecordOutcome) String() string {
 func (*HTTPResult_RecordOutcome) ProtoMessage() {}
 
 func (x *HTTPResult_RecordOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[273]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[274]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19402,7 +19510,7 @@ type HTTPResult_Outcome struct {
 
 func (x *HTTPResult_Outcome) Reset() {
 	*x = HTTPResult_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[274]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[275]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19414,7 +19522,7 @@ func (x *HTTPResult_Outcome) String() string {
 func (*HTTPResult_Outcome) ProtoMessage() {}
 
 func (x *HTTPResult_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[274]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[275]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19447,7 +19555,7 @@ type ActionQuery_Position struct {
 
 func (x *ActionQuery_Position) Reset() {
 	*x = ActionQuery_Position{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[275]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[276]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19459,7 +19567,7 @@ func (x *ActionQuery_Position) String() string {
 func (*ActionQuery_Position) ProtoMessage() {}
 
 func (x *ActionQuery_Position) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[275]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[276]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19499,7 +19607,7 @@ type ActionState_RecordCount struct {
 
 func (x *ActionState_RecordCount) Reset() {
 	*x = ActionState_RecordCount{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[276]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[277]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19511,7 +19619,7 @@ func (x *ActionState_RecordCount) String() string {
 func (*ActionState_RecordCount) ProtoMessage() {}
 
 func (x *ActionState_RecordCount) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[276]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[277]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19558,7 +19666,7 @@ type ActionState_Queue struct {
 
 func (x *ActionState_Queue) Reset() {
 	*x = ActionState_Queue{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[277]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[278]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19570,7 +19678,7 @@ func (x *ActionState_Queue) String() string {
 func (*ActionState_Queue) ProtoMessage() {}
 
 func (x *ActionState_Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[277]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[278]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19661,7 +19769,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[278]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[279]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19673,7 +19781,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[278]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[279]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19728,7 +19836,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[279]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[280]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19740,7 +19848,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[279]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[280]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19787,7 +19895,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[280]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[281]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19799,7 +19907,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[280]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[281]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19844,7 +19952,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[281]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[282]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19856,7 +19964,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[281]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[282]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19931,7 +20039,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[282]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[283]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19943,7 +20051,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[282]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[283]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19987,7 +20095,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[283]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[284]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19999,7 +20107,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[283]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[284]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20074,7 +20182,7 @@ type JobHeader_Grant struct {
 
 func (x *JobHeader_Grant) Reset() {
 	*x = JobHeader_Grant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[284]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[285]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20086,7 +20194,7 @@ func (x *JobHeader_Grant) String() string {
 func (*JobHeader_Grant) ProtoMessage() {}
 
 func (x *JobHeader_Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[284]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[285]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20169,7 +20277,7 @@ type JobClaimCall_Body struct {
 
 func (x *JobClaimCall_Body) Reset() {
 	*x = JobClaimCall_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[285]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[286]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20181,7 +20289,7 @@ func (x *JobClaimCall_Body) String() string {
 func (*JobClaimCall_Body) ProtoMessage() {}
 
 func (x *JobClaimCall_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[285]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[286]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20230,7 +20338,7 @@ type JobUpdateCall_Body struct {
 
 func (x *JobUpdateCall_Body) Reset() {
 	*x = JobUpdateCall_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[286]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[287]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20242,7 +20350,7 @@ func (x *JobUpdateCall_Body) String() string {
 func (*JobUpdateCall_Body) ProtoMessage() {}
 
 func (x *JobUpdateCall_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[286]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[287]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20296,7 +20404,7 @@ type JobCancelCall_Body struct {
 
 func (x *JobCancelCall_Body) Reset() {
 	*x = JobCancelCall_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[287]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[288]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20308,7 +20416,7 @@ func (x *JobCancelCall_Body) String() string {
 func (*JobCancelCall_Body) ProtoMessage() {}
 
 func (x *JobCancelCall_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[287]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[288]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20350,7 +20458,7 @@ type JobListCall_Body struct {
 
 func (x *JobListCall_Body) Reset() {
 	*x = JobListCall_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[288]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[289]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20362,7 +20470,7 @@ func (x *JobListCall_Body) String() string {
 func (*JobListCall_Body) ProtoMessage() {}
 
 func (x *JobListCall_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[288]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[289]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20417,7 +20525,7 @@ type DeadLetterCall_Body struct {
 
 func (x *DeadLetterCall_Body) Reset() {
 	*x = DeadLetterCall_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[289]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[290]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20429,7 +20537,7 @@ func (x *DeadLetterCall_Body) String() string {
 func (*DeadLetterCall_Body) ProtoMessage() {}
 
 func (x *DeadLetterCall_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[289]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[290]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20478,7 +20586,7 @@ type Job_Failure struct {
 
 func (x *Job_Failure) Reset() {
 	*x = Job_Failure{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[290]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[291]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20490,7 +20598,7 @@ func (x *Job_Failure) String() string {
 func (*Job_Failure) ProtoMessage() {}
 
 func (x *Job_Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[290]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[291]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20544,7 +20652,7 @@ type Job_Header struct {
 
 func (x *Job_Header) Reset() {
 	*x = Job_Header{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[291]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[292]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20556,7 +20664,7 @@ func (x *Job_Header) String() string {
 func (*Job_Header) ProtoMessage() {}
 
 func (x *Job_Header) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[291]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[292]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20598,7 +20706,7 @@ type Job_Record struct {
 
 func (x *Job_Record) Reset() {
 	*x = Job_Record{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[292]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[293]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20610,7 +20718,7 @@ func (x *Job_Record) String() string {
 func (*Job_Record) ProtoMessage() {}
 
 func (x *Job_Record) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[292]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[293]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20667,7 +20775,7 @@ type ScheduleDefinition_Timing struct {
 
 func (x *ScheduleDefinition_Timing) Reset() {
 	*x = ScheduleDefinition_Timing{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[293]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[294]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20679,7 +20787,7 @@ func (x *ScheduleDefinition_Timing) String() string {
 func (*ScheduleDefinition_Timing) ProtoMessage() {}
 
 func (x *ScheduleDefinition_Timing) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[293]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[294]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20740,7 +20848,7 @@ type ScheduleDefinition_Header struct {
 
 func (x *ScheduleDefinition_Header) Reset() {
 	*x = ScheduleDefinition_Header{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[294]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[295]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20752,7 +20860,7 @@ func (x *ScheduleDefinition_Header) String() string {
 func (*ScheduleDefinition_Header) ProtoMessage() {}
 
 func (x *ScheduleDefinition_Header) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[294]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[295]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20793,7 +20901,7 @@ type QueueInfo_Deletion struct {
 
 func (x *QueueInfo_Deletion) Reset() {
 	*x = QueueInfo_Deletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[296]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[297]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20805,7 +20913,7 @@ func (x *QueueInfo_Deletion) String() string {
 func (*QueueInfo_Deletion) ProtoMessage() {}
 
 func (x *QueueInfo_Deletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[296]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[297]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20852,7 +20960,7 @@ type LagResponse_Point struct {
 
 func (x *LagResponse_Point) Reset() {
 	*x = LagResponse_Point{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[297]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[298]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20864,7 +20972,7 @@ func (x *LagResponse_Point) String() string {
 func (*LagResponse_Point) ProtoMessage() {}
 
 func (x *LagResponse_Point) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[297]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[298]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20904,7 +21012,7 @@ type LagResponse_Series struct {
 
 func (x *LagResponse_Series) Reset() {
 	*x = LagResponse_Series{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[298]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[299]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20916,7 +21024,7 @@ func (x *LagResponse_Series) String() string {
 func (*LagResponse_Series) ProtoMessage() {}
 
 func (x *LagResponse_Series) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[298]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[299]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20956,7 +21064,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[299]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[300]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20968,7 +21076,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[299]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[300]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -21010,7 +21118,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[300]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[301]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -21022,7 +21130,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[300]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[301]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -22563,13 +22671,14 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\fCopiedOffset\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x1a\n" +
-	"\bmetadata\x18\x03 \x01(\tR\bmetadata\"\xaa\x01\n" +
+	"\bmetadata\x18\x03 \x01(\tR\bmetadata\"\xe2\x01\n" +
 	"\x0fAppliedSnapshot\x12-\n" +
 	"\x05admit\x18\x02 \x03(\v2\x17.felix.rpc.WaitingGroupR\x05admit\x12/\n" +
 	"\x06starts\x18\x03 \x03(\v2\x17.felix.rpc.CopiedOffsetR\x06starts\x127\n" +
 	"\n" +
 	"unreadable\x18\x04 \x03(\v2\x17.felix.rpc.WaitingGroupR\n" +
-	"unreadable\"\xc0\x02\n" +
+	"unreadable\x126\n" +
+	"\tabandoned\x18\x90\x03 \x03(\v2\x17.felix.rpc.WaitingGroupR\tabandoned\"\xc0\x02\n" +
 	"\x11MirrorShardStatus\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x05R\x05epoch\x12\x14\n" +
@@ -22584,7 +22693,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05error\x18\n" +
 	" \x01(\tR\x05error\x12\x1f\n" +
 	"\vlast_stable\x18\v \x01(\x03R\n" +
-	"lastStable\"\xf2\b\n" +
+	"lastStable\"\xb5\t\n" +
 	"\x0fMirrorDiscovery\x12\x16\n" +
 	"\x06mirror\x18\x01 \x01(\tR\x06mirror\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x122\n" +
@@ -22616,7 +22725,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x10schemas_unlisted\x18\xb7\x02 \x01(\tR\x0fschemasUnlisted\x12*\n" +
 	"\x10schemas_progress\x18\xb8\x02 \x01(\tR\x0fschemasProgress\x12,\n" +
 	"\x11schedules_checked\x18\xc0\x02 \x01(\bR\x10schedulesChecked\x129\n" +
-	"\tschedules\x18\xc1\x02 \x03(\v2\x1a.felix.rpc.MirrorSchedulesR\tschedules\"\x92\x01\n" +
+	"\tschedules\x18\xc1\x02 \x03(\v2\x1a.felix.rpc.MirrorSchedulesR\tschedules\x12A\n" +
+	"\x10omitted_settings\x18\x90\x03 \x03(\v2\x15.felix.rpc.MirrorNoteR\x0fomittedSettings\"\x92\x01\n" +
 	"\x0fMirrorSchedules\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x14\n" +
 	"\x05exist\x18\x02 \x01(\bR\x05exist\x12\x1f\n" +
@@ -22708,7 +22818,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\fDeleteMirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
 	"\rdelete_topics\x18\x02 \x01(\bR\fdeleteTopics\x12\x13\n" +
-	"\x05at_ms\x18\x14 \x01(\x03R\x04atMs\"\xa3\x01\n" +
+	"\x05at_ms\x18\x14 \x01(\x03R\x04atMs\"\xdb\x01\n" +
 	"\n" +
 	"SyncMirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
@@ -22716,7 +22826,18 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"cluster_id\x18\x02 \x01(\tR\tclusterId\x12.\n" +
 	"\x06topics\x18\x03 \x03(\v2\x16.felix.rpc.SourceTopicR\x06topics\x12\x18\n" +
 	"\areserve\x18\x14 \x03(\tR\areserve\x12\x18\n" +
-	"\arelease\x18\x15 \x03(\tR\arelease\"\xdd\x02\n" +
+	"\arelease\x18\x15 \x03(\tR\arelease\x126\n" +
+	"\bsettings\x18\x90\x03 \x03(\v2\x19.felix.rpc.SourceSettingsR\bsettings\"\xa5\x02\n" +
+	"\x0eSourceSettings\x12\x15\n" +
+	"\x05topic\x18\x90\x03 \x01(\fR\x05topic\x12\x15\n" +
+	"\x05group\x18\x91\x03 \x01(\tR\x05group\x12>\n" +
+	"\x06values\x18\x92\x03 \x03(\v2%.felix.rpc.SourceSettings.ValuesEntryR\x06values\x12\x17\n" +
+	"\x06absent\x18\x93\x03 \x01(\bR\x06absent\x12\"\n" +
+	"\forder_topics\x18\x94\x03 \x03(\tR\vorderTopics\x12-\n" +
+	"\x12dead_letter_topics\x18\x95\x03 \x03(\tR\x10deadLetterTopics\x1a9\n" +
+	"\vValuesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xdd\x02\n" +
 	"\vSourceTopic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1e\n" +
 	"\n" +
@@ -22932,7 +23053,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 304)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 306)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -23173,75 +23294,77 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*PauseMirror)(nil),                // 236: felix.rpc.PauseMirror
 	(*DeleteMirror)(nil),               // 237: felix.rpc.DeleteMirror
 	(*SyncMirror)(nil),                 // 238: felix.rpc.SyncMirror
-	(*SourceTopic)(nil),                // 239: felix.rpc.SourceTopic
-	(*NewSourceTopic)(nil),             // 240: felix.rpc.NewSourceTopic
-	(*ReportTierStore)(nil),            // 241: felix.rpc.ReportTierStore
-	(*RecordCommits)(nil),              // 242: felix.rpc.RecordCommits
-	(*RecordDelay)(nil),                // 243: felix.rpc.RecordDelay
-	(*ClaimTierStore)(nil),             // 244: felix.rpc.ClaimTierStore
-	(*UpdateTier)(nil),                 // 245: felix.rpc.UpdateTier
-	(*FinishTierDeletion)(nil),         // 246: felix.rpc.FinishTierDeletion
-	(*Tier)(nil),                       // 247: felix.rpc.Tier
-	(*EpochStart)(nil),                 // 248: felix.rpc.EpochStart
-	(*TakeoverStart)(nil),              // 249: felix.rpc.TakeoverStart
-	(*TierStore)(nil),                  // 250: felix.rpc.TierStore
-	(*Claim)(nil),                      // 251: felix.rpc.Claim
-	(*TierDeletion)(nil),               // 252: felix.rpc.TierDeletion
-	(*ReportMirroredShard)(nil),        // 253: felix.rpc.ReportMirroredShard
-	(*AbortedTransaction)(nil),         // 254: felix.rpc.AbortedTransaction
-	nil,                                // 255: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 256: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 257: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 258: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 259: felix.rpc.TenantUsage.NamespacesEntry
-	(*ShardTimes_ShardTime)(nil),       // 260: felix.rpc.ShardTimes.ShardTime
-	(*PublishRequest_Body)(nil),        // 261: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 262: felix.rpc.PublishResults.Result
-	(*FindIDsRequest_Body)(nil),        // 263: felix.rpc.FindIDsRequest.Body
-	(*FoundIDs_Result)(nil),            // 264: felix.rpc.FoundIDs.Result
-	(*CacheRequest_Call)(nil),          // 265: felix.rpc.CacheRequest.Call
-	(*CacheRequest_CallWithSteps)(nil), // 266: felix.rpc.CacheRequest.CallWithSteps
-	(*CacheRequest_Body)(nil),          // 267: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 268: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 269: felix.rpc.CacheOutcomes.Outcome
-	(*HTTPRequest_RecordID)(nil),       // 270: felix.rpc.HTTPRequest.RecordID
-	(*HTTPRequest_Delivery)(nil),       // 271: felix.rpc.HTTPRequest.Delivery
-	(*HTTPRequest_Operation)(nil),      // 272: felix.rpc.HTTPRequest.Operation
-	(*HTTPResult_RecordOutcome)(nil),   // 273: felix.rpc.HTTPResult.RecordOutcome
-	(*HTTPResult_Outcome)(nil),         // 274: felix.rpc.HTTPResult.Outcome
-	(*ActionQuery_Position)(nil),       // 275: felix.rpc.ActionQuery.Position
-	(*ActionState_RecordCount)(nil),    // 276: felix.rpc.ActionState.RecordCount
-	(*ActionState_Queue)(nil),          // 277: felix.rpc.ActionState.Queue
-	(*ReleasedItems_Item)(nil),         // 278: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 279: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 280: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 281: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 282: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 283: felix.rpc.ResolveRequest.Transaction
-	(*JobHeader_Grant)(nil),            // 284: felix.rpc.JobHeader.Grant
-	(*JobClaimCall_Body)(nil),          // 285: felix.rpc.JobClaimCall.Body
-	(*JobUpdateCall_Body)(nil),         // 286: felix.rpc.JobUpdateCall.Body
-	(*JobCancelCall_Body)(nil),         // 287: felix.rpc.JobCancelCall.Body
-	(*JobListCall_Body)(nil),           // 288: felix.rpc.JobListCall.Body
-	(*DeadLetterCall_Body)(nil),        // 289: felix.rpc.DeadLetterCall.Body
-	(*Job_Failure)(nil),                // 290: felix.rpc.Job.Failure
-	(*Job_Header)(nil),                 // 291: felix.rpc.Job.Header
-	(*Job_Record)(nil),                 // 292: felix.rpc.Job.Record
-	(*ScheduleDefinition_Timing)(nil),  // 293: felix.rpc.ScheduleDefinition.Timing
-	(*ScheduleDefinition_Header)(nil),  // 294: felix.rpc.ScheduleDefinition.Header
-	nil,                                // 295: felix.rpc.QueueGroups.GroupsEntry
-	(*QueueInfo_Deletion)(nil),         // 296: felix.rpc.QueueInfo.Deletion
-	(*LagResponse_Point)(nil),          // 297: felix.rpc.LagResponse.Point
-	(*LagResponse_Series)(nil),         // 298: felix.rpc.LagResponse.Series
-	(*NodeActivity_Bucket)(nil),        // 299: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 300: felix.rpc.Proposal.Guard
-	nil,                                // 301: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 302: felix.rpc.Topic.OverridesEntry
-	nil,                                // 303: felix.rpc.SourceTopic.ConfigsEntry
+	(*SourceSettings)(nil),             // 239: felix.rpc.SourceSettings
+	(*SourceTopic)(nil),                // 240: felix.rpc.SourceTopic
+	(*NewSourceTopic)(nil),             // 241: felix.rpc.NewSourceTopic
+	(*ReportTierStore)(nil),            // 242: felix.rpc.ReportTierStore
+	(*RecordCommits)(nil),              // 243: felix.rpc.RecordCommits
+	(*RecordDelay)(nil),                // 244: felix.rpc.RecordDelay
+	(*ClaimTierStore)(nil),             // 245: felix.rpc.ClaimTierStore
+	(*UpdateTier)(nil),                 // 246: felix.rpc.UpdateTier
+	(*FinishTierDeletion)(nil),         // 247: felix.rpc.FinishTierDeletion
+	(*Tier)(nil),                       // 248: felix.rpc.Tier
+	(*EpochStart)(nil),                 // 249: felix.rpc.EpochStart
+	(*TakeoverStart)(nil),              // 250: felix.rpc.TakeoverStart
+	(*TierStore)(nil),                  // 251: felix.rpc.TierStore
+	(*Claim)(nil),                      // 252: felix.rpc.Claim
+	(*TierDeletion)(nil),               // 253: felix.rpc.TierDeletion
+	(*ReportMirroredShard)(nil),        // 254: felix.rpc.ReportMirroredShard
+	(*AbortedTransaction)(nil),         // 255: felix.rpc.AbortedTransaction
+	nil,                                // 256: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 257: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 258: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 259: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 260: felix.rpc.TenantUsage.NamespacesEntry
+	(*ShardTimes_ShardTime)(nil),       // 261: felix.rpc.ShardTimes.ShardTime
+	(*PublishRequest_Body)(nil),        // 262: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 263: felix.rpc.PublishResults.Result
+	(*FindIDsRequest_Body)(nil),        // 264: felix.rpc.FindIDsRequest.Body
+	(*FoundIDs_Result)(nil),            // 265: felix.rpc.FoundIDs.Result
+	(*CacheRequest_Call)(nil),          // 266: felix.rpc.CacheRequest.Call
+	(*CacheRequest_CallWithSteps)(nil), // 267: felix.rpc.CacheRequest.CallWithSteps
+	(*CacheRequest_Body)(nil),          // 268: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 269: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 270: felix.rpc.CacheOutcomes.Outcome
+	(*HTTPRequest_RecordID)(nil),       // 271: felix.rpc.HTTPRequest.RecordID
+	(*HTTPRequest_Delivery)(nil),       // 272: felix.rpc.HTTPRequest.Delivery
+	(*HTTPRequest_Operation)(nil),      // 273: felix.rpc.HTTPRequest.Operation
+	(*HTTPResult_RecordOutcome)(nil),   // 274: felix.rpc.HTTPResult.RecordOutcome
+	(*HTTPResult_Outcome)(nil),         // 275: felix.rpc.HTTPResult.Outcome
+	(*ActionQuery_Position)(nil),       // 276: felix.rpc.ActionQuery.Position
+	(*ActionState_RecordCount)(nil),    // 277: felix.rpc.ActionState.RecordCount
+	(*ActionState_Queue)(nil),          // 278: felix.rpc.ActionState.Queue
+	(*ReleasedItems_Item)(nil),         // 279: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 280: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 281: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 282: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 283: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 284: felix.rpc.ResolveRequest.Transaction
+	(*JobHeader_Grant)(nil),            // 285: felix.rpc.JobHeader.Grant
+	(*JobClaimCall_Body)(nil),          // 286: felix.rpc.JobClaimCall.Body
+	(*JobUpdateCall_Body)(nil),         // 287: felix.rpc.JobUpdateCall.Body
+	(*JobCancelCall_Body)(nil),         // 288: felix.rpc.JobCancelCall.Body
+	(*JobListCall_Body)(nil),           // 289: felix.rpc.JobListCall.Body
+	(*DeadLetterCall_Body)(nil),        // 290: felix.rpc.DeadLetterCall.Body
+	(*Job_Failure)(nil),                // 291: felix.rpc.Job.Failure
+	(*Job_Header)(nil),                 // 292: felix.rpc.Job.Header
+	(*Job_Record)(nil),                 // 293: felix.rpc.Job.Record
+	(*ScheduleDefinition_Timing)(nil),  // 294: felix.rpc.ScheduleDefinition.Timing
+	(*ScheduleDefinition_Header)(nil),  // 295: felix.rpc.ScheduleDefinition.Header
+	nil,                                // 296: felix.rpc.QueueGroups.GroupsEntry
+	(*QueueInfo_Deletion)(nil),         // 297: felix.rpc.QueueInfo.Deletion
+	(*LagResponse_Point)(nil),          // 298: felix.rpc.LagResponse.Point
+	(*LagResponse_Series)(nil),         // 299: felix.rpc.LagResponse.Series
+	(*NodeActivity_Bucket)(nil),        // 300: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 301: felix.rpc.Proposal.Guard
+	nil,                                // 302: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 303: felix.rpc.Topic.OverridesEntry
+	nil,                                // 304: felix.rpc.SourceSettings.ValuesEntry
+	nil,                                // 305: felix.rpc.SourceTopic.ConfigsEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	255, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	256, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
 	24,  // 2: felix.rpc.SchemaCheck.queries:type_name -> felix.rpc.SchemaQuery
 	117, // 3: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
 	27,  // 4: felix.rpc.SchemaRequest.verified:type_name -> felix.rpc.SchemaClient
@@ -23259,88 +23382,88 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	37,  // 16: felix.rpc.TierCheckRequest.accept:type_name -> felix.rpc.OffsetRange
 	37,  // 17: felix.rpc.TierCheck.lost:type_name -> felix.rpc.OffsetRange
 	8,   // 18: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	256, // 19: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	257, // 20: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	258, // 21: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	259, // 22: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
-	260, // 23: felix.rpc.ShardTimes.queries:type_name -> felix.rpc.ShardTimes.ShardTime
+	257, // 19: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	258, // 20: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	259, // 21: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	260, // 22: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	261, // 23: felix.rpc.ShardTimes.queries:type_name -> felix.rpc.ShardTimes.ShardTime
 	50,  // 24: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
 	51,  // 25: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	261, // 26: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	262, // 27: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	262, // 26: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	263, // 27: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	51,  // 28: felix.rpc.FindIDsRequest.route:type_name -> felix.rpc.Route
-	263, // 29: felix.rpc.FindIDsRequest.body:type_name -> felix.rpc.FindIDsRequest.Body
-	264, // 30: felix.rpc.FoundIDs.results:type_name -> felix.rpc.FoundIDs.Result
+	264, // 29: felix.rpc.FindIDsRequest.body:type_name -> felix.rpc.FindIDsRequest.Body
+	265, // 30: felix.rpc.FoundIDs.results:type_name -> felix.rpc.FoundIDs.Result
 	51,  // 31: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	267, // 32: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	269, // 33: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	268, // 32: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	270, // 33: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
 	117, // 34: felix.rpc.HTTPRequest.credential:type_name -> felix.rpc.ClientCredential
-	272, // 35: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
-	274, // 36: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
-	268, // 37: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
-	273, // 38: felix.rpc.HTTPResult.published:type_name -> felix.rpc.HTTPResult.RecordOutcome
+	273, // 35: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
+	275, // 36: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
+	269, // 37: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
+	274, // 38: felix.rpc.HTTPResult.published:type_name -> felix.rpc.HTTPResult.RecordOutcome
 	80,  // 39: felix.rpc.HTTPResult.jobs:type_name -> felix.rpc.Job
 	8,   // 40: felix.rpc.ActionQuery.shard:type_name -> felix.rpc.ShardID
-	275, // 41: felix.rpc.ActionQuery.position:type_name -> felix.rpc.ActionQuery.Position
-	276, // 42: felix.rpc.ActionState.records:type_name -> felix.rpc.ActionState.RecordCount
-	277, // 43: felix.rpc.ActionState.queues:type_name -> felix.rpc.ActionState.Queue
+	276, // 41: felix.rpc.ActionQuery.position:type_name -> felix.rpc.ActionQuery.Position
+	277, // 42: felix.rpc.ActionState.records:type_name -> felix.rpc.ActionState.RecordCount
+	278, // 43: felix.rpc.ActionState.queues:type_name -> felix.rpc.ActionState.Queue
 	8,   // 44: felix.rpc.ActionChange.shard:type_name -> felix.rpc.ShardID
 	8,   // 45: felix.rpc.ScheduleAuthorsRequest.shard:type_name -> felix.rpc.ShardID
 	8,   // 46: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	278, // 47: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	279, // 48: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	280, // 49: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	279, // 47: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	280, // 48: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	281, // 49: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
 	8,   // 50: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
 	8,   // 51: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	281, // 52: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	282, // 53: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	282, // 52: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	283, // 53: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
 	9,   // 54: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	283, // 55: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	284, // 55: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
 	8,   // 56: felix.rpc.QueueReservation.shard:type_name -> felix.rpc.ShardID
-	284, // 57: felix.rpc.JobHeader.grant:type_name -> felix.rpc.JobHeader.Grant
+	285, // 57: felix.rpc.JobHeader.grant:type_name -> felix.rpc.JobHeader.Grant
 	117, // 58: felix.rpc.JobHeader.credential:type_name -> felix.rpc.ClientCredential
 	72,  // 59: felix.rpc.JobClaimCall.header:type_name -> felix.rpc.JobHeader
-	285, // 60: felix.rpc.JobClaimCall.body:type_name -> felix.rpc.JobClaimCall.Body
+	286, // 60: felix.rpc.JobClaimCall.body:type_name -> felix.rpc.JobClaimCall.Body
 	72,  // 61: felix.rpc.JobAwaitCall.header:type_name -> felix.rpc.JobHeader
 	0,   // 62: felix.rpc.JobAwaitCall.body:type_name -> felix.rpc.Empty
 	72,  // 63: felix.rpc.JobUpdateCall.header:type_name -> felix.rpc.JobHeader
-	286, // 64: felix.rpc.JobUpdateCall.body:type_name -> felix.rpc.JobUpdateCall.Body
+	287, // 64: felix.rpc.JobUpdateCall.body:type_name -> felix.rpc.JobUpdateCall.Body
 	72,  // 65: felix.rpc.JobCountCall.header:type_name -> felix.rpc.JobHeader
 	0,   // 66: felix.rpc.JobCountCall.body:type_name -> felix.rpc.Empty
 	72,  // 67: felix.rpc.JobCancelCall.header:type_name -> felix.rpc.JobHeader
-	287, // 68: felix.rpc.JobCancelCall.body:type_name -> felix.rpc.JobCancelCall.Body
+	288, // 68: felix.rpc.JobCancelCall.body:type_name -> felix.rpc.JobCancelCall.Body
 	72,  // 69: felix.rpc.JobListCall.header:type_name -> felix.rpc.JobHeader
-	288, // 70: felix.rpc.JobListCall.body:type_name -> felix.rpc.JobListCall.Body
+	289, // 70: felix.rpc.JobListCall.body:type_name -> felix.rpc.JobListCall.Body
 	72,  // 71: felix.rpc.DeadLetterCall.header:type_name -> felix.rpc.JobHeader
-	289, // 72: felix.rpc.DeadLetterCall.body:type_name -> felix.rpc.DeadLetterCall.Body
-	290, // 73: felix.rpc.Job.failure:type_name -> felix.rpc.Job.Failure
-	292, // 74: felix.rpc.Job.record:type_name -> felix.rpc.Job.Record
+	290, // 72: felix.rpc.DeadLetterCall.body:type_name -> felix.rpc.DeadLetterCall.Body
+	291, // 73: felix.rpc.Job.failure:type_name -> felix.rpc.Job.Failure
+	293, // 74: felix.rpc.Job.record:type_name -> felix.rpc.Job.Record
 	80,  // 75: felix.rpc.JobClaimResult.jobs:type_name -> felix.rpc.Job
-	274, // 76: felix.rpc.JobClaimResult.failures:type_name -> felix.rpc.HTTPResult.Outcome
-	274, // 77: felix.rpc.JobUpdateResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
+	275, // 76: felix.rpc.JobClaimResult.failures:type_name -> felix.rpc.HTTPResult.Outcome
+	275, // 77: felix.rpc.JobUpdateResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
 	80,  // 78: felix.rpc.JobPage.jobs:type_name -> felix.rpc.Job
 	8,   // 79: felix.rpc.QueuePageQuery.shard:type_name -> felix.rpc.ShardID
 	86,  // 80: felix.rpc.QueuePageQuery.since:type_name -> felix.rpc.QueueCheckpoint
 	8,   // 81: felix.rpc.QueuePageUpdate.shard:type_name -> felix.rpc.ShardID
 	86,  // 82: felix.rpc.QueuePageResult.checkpoint:type_name -> felix.rpc.QueueCheckpoint
-	293, // 83: felix.rpc.ScheduleDefinition.timing:type_name -> felix.rpc.ScheduleDefinition.Timing
-	294, // 84: felix.rpc.ScheduleDefinition.headers:type_name -> felix.rpc.ScheduleDefinition.Header
+	294, // 83: felix.rpc.ScheduleDefinition.timing:type_name -> felix.rpc.ScheduleDefinition.Timing
+	295, // 84: felix.rpc.ScheduleDefinition.headers:type_name -> felix.rpc.ScheduleDefinition.Header
 	8,   // 85: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
 	8,   // 86: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	295, // 87: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
-	296, // 88: felix.rpc.QueueInfo.deletion:type_name -> felix.rpc.QueueInfo.Deletion
+	296, // 87: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	297, // 88: felix.rpc.QueueInfo.deletion:type_name -> felix.rpc.QueueInfo.Deletion
 	102, // 89: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
 	8,   // 90: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
 	8,   // 91: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
 	8,   // 92: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
 	8,   // 93: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
 	8,   // 94: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	298, // 95: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
-	299, // 96: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	299, // 95: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
+	300, // 96: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
 	114, // 97: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
 	114, // 98: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
 	118, // 99: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	300, // 100: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	301, // 100: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
 	117, // 101: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
 	119, // 102: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
 	120, // 103: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
@@ -23399,19 +23522,19 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	236, // 156: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
 	237, // 157: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
 	238, // 158: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
-	253, // 159: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
+	254, // 159: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
 	228, // 160: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
 	230, // 161: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
 	231, // 162: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
-	241, // 163: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
-	245, // 164: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
-	246, // 165: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
-	244, // 166: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
-	242, // 167: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
+	242, // 163: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
+	246, // 164: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
+	247, // 165: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
+	245, // 166: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
+	243, // 167: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
 	229, // 168: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
 	158, // 169: felix.rpc.Command.report_missing_logs:type_name -> felix.rpc.ReportMissingLogs
 	160, // 170: felix.rpc.Command.report_later_epochs:type_name -> felix.rpc.ReportLaterEpochs
-	243, // 171: felix.rpc.Command.record_delay:type_name -> felix.rpc.RecordDelay
+	244, // 171: felix.rpc.Command.record_delay:type_name -> felix.rpc.RecordDelay
 	177, // 172: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
 	177, // 173: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
 	178, // 174: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
@@ -23460,7 +23583,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	199, // 217: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
 	188, // 218: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
 	7,   // 219: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	301, // 220: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	302, // 220: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
 	177, // 221: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
 	7,   // 222: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
 	201, // 223: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
@@ -23476,7 +23599,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	206, // 233: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
 	207, // 234: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
 	196, // 235: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	302, // 236: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	303, // 236: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
 	208, // 237: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
 	209, // 238: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
 	210, // 239: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
@@ -23491,207 +23614,211 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	212, // 248: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
 	220, // 249: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
 	212, // 250: felix.rpc.AppliedSnapshot.unreadable:type_name -> felix.rpc.WaitingGroup
-	8,   // 251: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
-	226, // 252: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
-	226, // 253: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
-	219, // 254: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
-	225, // 255: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
-	225, // 256: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
-	224, // 257: felix.rpc.MirrorDiscovery.schedules:type_name -> felix.rpc.MirrorSchedules
-	234, // 258: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
-	232, // 259: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
-	232, // 260: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
-	235, // 261: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
-	233, // 262: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
-	232, // 263: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
-	239, // 264: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
-	303, // 265: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
-	240, // 266: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
-	250, // 267: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
-	251, // 268: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
-	8,   // 269: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
-	247, // 270: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
-	252, // 271: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
-	248, // 272: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
-	249, // 273: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
-	254, // 274: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
-	45,  // 275: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	45,  // 276: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	45,  // 277: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	46,  // 278: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	8,   // 279: felix.rpc.ShardTimes.ShardTime.shard:type_name -> felix.rpc.ShardID
-	9,   // 280: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	270, // 281: felix.rpc.FindIDsRequest.Body.ids:type_name -> felix.rpc.HTTPRequest.RecordID
-	273, // 282: felix.rpc.FoundIDs.Result.outcomes:type_name -> felix.rpc.HTTPResult.RecordOutcome
-	265, // 283: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
-	265, // 284: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
-	266, // 285: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
-	9,   // 286: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	268, // 287: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	268, // 288: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
-	271, // 289: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
-	265, // 290: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
-	270, // 291: felix.rpc.HTTPRequest.Operation.ids:type_name -> felix.rpc.HTTPRequest.RecordID
-	93,  // 292: felix.rpc.HTTPRequest.Operation.schedule:type_name -> felix.rpc.ScheduleDefinition
-	9,   // 293: felix.rpc.HTTPResult.RecordOutcome.err:type_name -> felix.rpc.Error
-	9,   // 294: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
-	8,   // 295: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	8,   // 296: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	271, // 297: felix.rpc.JobUpdateCall.Body.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
-	291, // 298: felix.rpc.Job.Record.headers:type_name -> felix.rpc.Job.Header
-	101, // 299: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	297, // 300: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
-	17,  // 301: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 302: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 303: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	19,  // 304: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 305: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	21,  // 306: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	26,  // 307: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	23,  // 308: felix.rpc.Schemas.Check:input_type -> felix.rpc.SchemaCheck
-	0,   // 309: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	30,  // 310: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 311: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	36,  // 312: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
-	36,  // 313: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
-	38,  // 314: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
-	0,   // 315: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
-	6,   // 316: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	43,  // 317: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 318: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	4,   // 319: felix.rpc.Broker.SchemaRejections:input_type -> felix.rpc.Bytes
-	47,  // 320: felix.rpc.Broker.RecordsSince:input_type -> felix.rpc.ShardTimes
-	8,   // 321: felix.rpc.Broker.OldestRecord:input_type -> felix.rpc.ShardID
-	52,  // 322: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	54,  // 323: felix.rpc.Streams.FindIDs:input_type -> felix.rpc.FindIDsRequest
-	56,  // 324: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	58,  // 325: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
-	58,  // 326: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
-	60,  // 327: felix.rpc.Actions.Inspect:input_type -> felix.rpc.ActionQuery
-	62,  // 328: felix.rpc.Actions.Apply:input_type -> felix.rpc.ActionChange
-	64,  // 329: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	63,  // 330: felix.rpc.Release.ScheduleAuthors:input_type -> felix.rpc.ScheduleAuthorsRequest
-	66,  // 331: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	68,  // 332: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	70,  // 333: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	8,   // 334: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	105, // 335: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	98,  // 336: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	99,  // 337: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	98,  // 338: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	104, // 339: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
-	99,  // 340: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
-	99,  // 341: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
-	96,  // 342: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
-	87,  // 343: felix.rpc.Queues.ReadPage:input_type -> felix.rpc.QueuePageQuery
-	89,  // 344: felix.rpc.Queues.ApplyPage:input_type -> felix.rpc.QueuePageUpdate
-	99,  // 345: felix.rpc.Queues.CreateIfEmpty:input_type -> felix.rpc.QueueSeek
-	71,  // 346: felix.rpc.Queues.Reserve:input_type -> felix.rpc.QueueReservation
-	98,  // 347: felix.rpc.Queues.Unreserve:input_type -> felix.rpc.QueueRef
-	73,  // 348: felix.rpc.Jobs.Claim:input_type -> felix.rpc.JobClaimCall
-	74,  // 349: felix.rpc.Jobs.Await:input_type -> felix.rpc.JobAwaitCall
-	75,  // 350: felix.rpc.Jobs.Update:input_type -> felix.rpc.JobUpdateCall
-	76,  // 351: felix.rpc.Jobs.Count:input_type -> felix.rpc.JobCountCall
-	77,  // 352: felix.rpc.Jobs.Cancel:input_type -> felix.rpc.JobCancelCall
-	78,  // 353: felix.rpc.Jobs.List:input_type -> felix.rpc.JobListCall
-	79,  // 354: felix.rpc.Jobs.ChangeDeadLetters:input_type -> felix.rpc.DeadLetterCall
-	92,  // 355: felix.rpc.Schedules.ApplyPage:input_type -> felix.rpc.SchedulePageUpdate
-	94,  // 356: felix.rpc.ShareGroups.Subscription:input_type -> felix.rpc.ShareSubscriptionQuery
-	106, // 357: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	107, // 358: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 359: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 360: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	108, // 361: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
-	116, // 362: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 363: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	111, // 364: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 365: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 366: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 367: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 368: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 369: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 370: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
-	213, // 371: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
-	215, // 372: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
-	221, // 373: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
-	0,   // 374: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 375: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	18,  // 376: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 377: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 378: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 379: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	22,  // 380: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	25,  // 381: felix.rpc.Schemas.Check:output_type -> felix.rpc.SchemaCheckResults
-	33,  // 382: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	31,  // 383: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 384: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	40,  // 385: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
-	40,  // 386: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
-	39,  // 387: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
-	28,  // 388: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
-	44,  // 389: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 390: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	49,  // 391: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	42,  // 392: felix.rpc.Broker.SchemaRejections:output_type -> felix.rpc.SchemaRejectionSummary
-	48,  // 393: felix.rpc.Broker.RecordsSince:output_type -> felix.rpc.RecordCounts
-	1,   // 394: felix.rpc.Broker.OldestRecord:output_type -> felix.rpc.Int64
-	53,  // 395: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	55,  // 396: felix.rpc.Streams.FindIDs:output_type -> felix.rpc.FoundIDs
-	57,  // 397: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	59,  // 398: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
-	59,  // 399: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
-	61,  // 400: felix.rpc.Actions.Inspect:output_type -> felix.rpc.ActionState
-	0,   // 401: felix.rpc.Actions.Apply:output_type -> felix.rpc.Empty
-	65,  // 402: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	6,   // 403: felix.rpc.Release.ScheduleAuthors:output_type -> felix.rpc.Strings
-	67,  // 404: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	69,  // 405: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 406: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	100, // 407: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	103, // 408: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
-	101, // 409: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 410: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 411: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	0,   // 412: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
-	218, // 413: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
-	0,   // 414: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
-	97,  // 415: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
-	88,  // 416: felix.rpc.Queues.ReadPage:output_type -> felix.rpc.QueuePage
-	90,  // 417: felix.rpc.Queues.ApplyPage:output_type -> felix.rpc.QueuePageResult
-	0,   // 418: felix.rpc.Queues.CreateIfEmpty:output_type -> felix.rpc.Empty
-	0,   // 419: felix.rpc.Queues.Reserve:output_type -> felix.rpc.Empty
-	0,   // 420: felix.rpc.Queues.Unreserve:output_type -> felix.rpc.Empty
-	81,  // 421: felix.rpc.Jobs.Claim:output_type -> felix.rpc.JobClaimResult
-	0,   // 422: felix.rpc.Jobs.Await:output_type -> felix.rpc.Empty
-	82,  // 423: felix.rpc.Jobs.Update:output_type -> felix.rpc.JobUpdateResult
-	83,  // 424: felix.rpc.Jobs.Count:output_type -> felix.rpc.JobCounts
-	3,   // 425: felix.rpc.Jobs.Cancel:output_type -> felix.rpc.String
-	84,  // 426: felix.rpc.Jobs.List:output_type -> felix.rpc.JobPage
-	1,   // 427: felix.rpc.Jobs.ChangeDeadLetters:output_type -> felix.rpc.Int64
-	91,  // 428: felix.rpc.Schedules.ApplyPage:output_type -> felix.rpc.ScheduleCheckpoint
-	95,  // 429: felix.rpc.ShareGroups.Subscription:output_type -> felix.rpc.ShareSubscription
-	4,   // 430: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 431: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 432: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	110, // 433: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	109, // 434: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
-	200, // 435: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 436: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	112, // 437: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 438: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	113, // 439: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 440: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	115, // 441: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 442: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	211, // 443: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
-	214, // 444: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
-	216, // 445: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
-	0,   // 446: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
-	374, // [374:447] is the sub-list for method output_type
-	301, // [301:374] is the sub-list for method input_type
-	301, // [301:301] is the sub-list for extension type_name
-	301, // [301:301] is the sub-list for extension extendee
-	0,   // [0:301] is the sub-list for field type_name
+	212, // 251: felix.rpc.AppliedSnapshot.abandoned:type_name -> felix.rpc.WaitingGroup
+	8,   // 252: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
+	226, // 253: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
+	226, // 254: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
+	219, // 255: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
+	225, // 256: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
+	225, // 257: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
+	224, // 258: felix.rpc.MirrorDiscovery.schedules:type_name -> felix.rpc.MirrorSchedules
+	225, // 259: felix.rpc.MirrorDiscovery.omitted_settings:type_name -> felix.rpc.MirrorNote
+	234, // 260: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
+	232, // 261: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
+	232, // 262: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
+	235, // 263: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
+	233, // 264: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
+	232, // 265: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
+	240, // 266: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
+	239, // 267: felix.rpc.SyncMirror.settings:type_name -> felix.rpc.SourceSettings
+	304, // 268: felix.rpc.SourceSettings.values:type_name -> felix.rpc.SourceSettings.ValuesEntry
+	305, // 269: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
+	241, // 270: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
+	251, // 271: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
+	252, // 272: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
+	8,   // 273: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
+	248, // 274: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
+	253, // 275: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
+	249, // 276: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
+	250, // 277: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
+	255, // 278: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
+	45,  // 279: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	45,  // 280: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	45,  // 281: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	46,  // 282: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	8,   // 283: felix.rpc.ShardTimes.ShardTime.shard:type_name -> felix.rpc.ShardID
+	9,   // 284: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	271, // 285: felix.rpc.FindIDsRequest.Body.ids:type_name -> felix.rpc.HTTPRequest.RecordID
+	274, // 286: felix.rpc.FoundIDs.Result.outcomes:type_name -> felix.rpc.HTTPResult.RecordOutcome
+	266, // 287: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
+	266, // 288: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
+	267, // 289: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
+	9,   // 290: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	269, // 291: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	269, // 292: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
+	272, // 293: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
+	266, // 294: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
+	271, // 295: felix.rpc.HTTPRequest.Operation.ids:type_name -> felix.rpc.HTTPRequest.RecordID
+	93,  // 296: felix.rpc.HTTPRequest.Operation.schedule:type_name -> felix.rpc.ScheduleDefinition
+	9,   // 297: felix.rpc.HTTPResult.RecordOutcome.err:type_name -> felix.rpc.Error
+	9,   // 298: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
+	8,   // 299: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	8,   // 300: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	272, // 301: felix.rpc.JobUpdateCall.Body.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
+	292, // 302: felix.rpc.Job.Record.headers:type_name -> felix.rpc.Job.Header
+	101, // 303: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	298, // 304: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
+	17,  // 305: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 306: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 307: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	19,  // 308: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 309: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	21,  // 310: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	26,  // 311: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	23,  // 312: felix.rpc.Schemas.Check:input_type -> felix.rpc.SchemaCheck
+	0,   // 313: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	30,  // 314: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 315: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	36,  // 316: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
+	36,  // 317: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
+	38,  // 318: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
+	0,   // 319: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
+	6,   // 320: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	43,  // 321: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 322: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	4,   // 323: felix.rpc.Broker.SchemaRejections:input_type -> felix.rpc.Bytes
+	47,  // 324: felix.rpc.Broker.RecordsSince:input_type -> felix.rpc.ShardTimes
+	8,   // 325: felix.rpc.Broker.OldestRecord:input_type -> felix.rpc.ShardID
+	52,  // 326: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	54,  // 327: felix.rpc.Streams.FindIDs:input_type -> felix.rpc.FindIDsRequest
+	56,  // 328: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	58,  // 329: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
+	58,  // 330: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
+	60,  // 331: felix.rpc.Actions.Inspect:input_type -> felix.rpc.ActionQuery
+	62,  // 332: felix.rpc.Actions.Apply:input_type -> felix.rpc.ActionChange
+	64,  // 333: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	63,  // 334: felix.rpc.Release.ScheduleAuthors:input_type -> felix.rpc.ScheduleAuthorsRequest
+	66,  // 335: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	68,  // 336: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	70,  // 337: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	8,   // 338: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	105, // 339: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	98,  // 340: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	99,  // 341: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	98,  // 342: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	104, // 343: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
+	99,  // 344: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
+	99,  // 345: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
+	96,  // 346: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
+	87,  // 347: felix.rpc.Queues.ReadPage:input_type -> felix.rpc.QueuePageQuery
+	89,  // 348: felix.rpc.Queues.ApplyPage:input_type -> felix.rpc.QueuePageUpdate
+	99,  // 349: felix.rpc.Queues.CreateIfEmpty:input_type -> felix.rpc.QueueSeek
+	71,  // 350: felix.rpc.Queues.Reserve:input_type -> felix.rpc.QueueReservation
+	98,  // 351: felix.rpc.Queues.Unreserve:input_type -> felix.rpc.QueueRef
+	73,  // 352: felix.rpc.Jobs.Claim:input_type -> felix.rpc.JobClaimCall
+	74,  // 353: felix.rpc.Jobs.Await:input_type -> felix.rpc.JobAwaitCall
+	75,  // 354: felix.rpc.Jobs.Update:input_type -> felix.rpc.JobUpdateCall
+	76,  // 355: felix.rpc.Jobs.Count:input_type -> felix.rpc.JobCountCall
+	77,  // 356: felix.rpc.Jobs.Cancel:input_type -> felix.rpc.JobCancelCall
+	78,  // 357: felix.rpc.Jobs.List:input_type -> felix.rpc.JobListCall
+	79,  // 358: felix.rpc.Jobs.ChangeDeadLetters:input_type -> felix.rpc.DeadLetterCall
+	92,  // 359: felix.rpc.Schedules.ApplyPage:input_type -> felix.rpc.SchedulePageUpdate
+	94,  // 360: felix.rpc.ShareGroups.Subscription:input_type -> felix.rpc.ShareSubscriptionQuery
+	106, // 361: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	107, // 362: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 363: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 364: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	108, // 365: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
+	116, // 366: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 367: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	111, // 368: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 369: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 370: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 371: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 372: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 373: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 374: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
+	213, // 375: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
+	215, // 376: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
+	221, // 377: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
+	0,   // 378: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 379: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 380: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 381: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 382: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 383: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 384: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	25,  // 385: felix.rpc.Schemas.Check:output_type -> felix.rpc.SchemaCheckResults
+	33,  // 386: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	31,  // 387: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 388: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	40,  // 389: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
+	40,  // 390: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
+	39,  // 391: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
+	28,  // 392: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
+	44,  // 393: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 394: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	49,  // 395: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	42,  // 396: felix.rpc.Broker.SchemaRejections:output_type -> felix.rpc.SchemaRejectionSummary
+	48,  // 397: felix.rpc.Broker.RecordsSince:output_type -> felix.rpc.RecordCounts
+	1,   // 398: felix.rpc.Broker.OldestRecord:output_type -> felix.rpc.Int64
+	53,  // 399: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	55,  // 400: felix.rpc.Streams.FindIDs:output_type -> felix.rpc.FoundIDs
+	57,  // 401: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	59,  // 402: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
+	59,  // 403: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
+	61,  // 404: felix.rpc.Actions.Inspect:output_type -> felix.rpc.ActionState
+	0,   // 405: felix.rpc.Actions.Apply:output_type -> felix.rpc.Empty
+	65,  // 406: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	6,   // 407: felix.rpc.Release.ScheduleAuthors:output_type -> felix.rpc.Strings
+	67,  // 408: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	69,  // 409: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 410: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	100, // 411: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	103, // 412: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	101, // 413: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 414: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 415: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 416: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	218, // 417: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
+	0,   // 418: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
+	97,  // 419: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
+	88,  // 420: felix.rpc.Queues.ReadPage:output_type -> felix.rpc.QueuePage
+	90,  // 421: felix.rpc.Queues.ApplyPage:output_type -> felix.rpc.QueuePageResult
+	0,   // 422: felix.rpc.Queues.CreateIfEmpty:output_type -> felix.rpc.Empty
+	0,   // 423: felix.rpc.Queues.Reserve:output_type -> felix.rpc.Empty
+	0,   // 424: felix.rpc.Queues.Unreserve:output_type -> felix.rpc.Empty
+	81,  // 425: felix.rpc.Jobs.Claim:output_type -> felix.rpc.JobClaimResult
+	0,   // 426: felix.rpc.Jobs.Await:output_type -> felix.rpc.Empty
+	82,  // 427: felix.rpc.Jobs.Update:output_type -> felix.rpc.JobUpdateResult
+	83,  // 428: felix.rpc.Jobs.Count:output_type -> felix.rpc.JobCounts
+	3,   // 429: felix.rpc.Jobs.Cancel:output_type -> felix.rpc.String
+	84,  // 430: felix.rpc.Jobs.List:output_type -> felix.rpc.JobPage
+	1,   // 431: felix.rpc.Jobs.ChangeDeadLetters:output_type -> felix.rpc.Int64
+	91,  // 432: felix.rpc.Schedules.ApplyPage:output_type -> felix.rpc.ScheduleCheckpoint
+	95,  // 433: felix.rpc.ShareGroups.Subscription:output_type -> felix.rpc.ShareSubscription
+	4,   // 434: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 435: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 436: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	110, // 437: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	109, // 438: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
+	200, // 439: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 440: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	112, // 441: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 442: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	113, // 443: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 444: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	115, // 445: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 446: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	211, // 447: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
+	214, // 448: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
+	216, // 449: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
+	0,   // 450: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
+	378, // [378:451] is the sub-list for method output_type
+	305, // [305:378] is the sub-list for method input_type
+	305, // [305:305] is the sub-list for extension type_name
+	305, // [305:305] is the sub-list for extension extendee
+	0,   // [0:305] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -23777,7 +23904,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   304,
+			NumMessages:   306,
 			NumExtensions: 0,
 			NumServices:   21,
 		},
