@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -141,14 +142,18 @@ func selectNames(ctx context.Context, include, exclude, names []string) (map[str
 	return selected, cmp.Or(includeErr, excludeErr)
 }
 
-// internalPrefix begins the names of topics that a hosted service writes by itself, such as health checks. Those writes
-// never stop, so a promotion that included such a topic could not complete.
-const internalPrefix = "__"
+// internalPrefixes begin the names of topics that a hosted service or Redpanda writes by itself, such as health checks
+// and audit logs. Those writes never stop, so a promotion that included such a topic could not complete.
+var internalPrefixes = []string{"__", "_redpanda.", `_redpanda\.`} // the last is for patterns
 
-// internalPatterns returns the expressions that may select a name with the internalPrefix.
+func hasInternalPrefix(name string) bool {
+	return slices.ContainsFunc(internalPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+}
+
+// internalPatterns returns the expressions that may select a name with one of the internalPrefixes.
 func internalPatterns(include []string) []string {
 	return slices.DeleteFunc(slices.Clone(include), func(expr string) bool {
-		return !strings.HasPrefix(strings.TrimPrefix(expr, "^"), internalPrefix)
+		return !hasInternalPrefix(strings.TrimPrefix(expr, "^"))
 	})
 }
 
@@ -191,7 +196,7 @@ func selectTopics(
 			d.topics = append(d.topics, t)
 		case !selected[name]:
 		case remote.IsInternal || metadata.IsReservedTopic(namespace, stream) || name == "__remote_log_metadata",
-			strings.HasPrefix(name, internalPrefix) && !requested[name]:
+			hasInternalPrefix(name) && !requested[name]:
 			d.skip(name, errors.New(mirrortypes.ReasonInternalTopic))
 		case t.local != nil:
 			d.leaveBehind(name, errors.New("a topic with this name exists here: delete it to have it copied"))
@@ -230,7 +235,7 @@ func (d *discovery) readConfigs(ctx context.Context, c *client, topics []*source
 		default:
 			t.configs, t.partitioner = d.selectConfigs(t.name, r.Configs), valueOf(r.Configs, metadata.ConfigPartitioner)
 			t.hasCommits = valueOf(r.Configs, metadata.ConfigCommits) == "true" && d.version >= metadata.MetadataV4
-			t.tiered = slices.ContainsFunc(tieringConfigs, func(name string) bool { return valueOf(r.Configs, name) == "true" })
+			t.tiered = isTiered(r.Configs)
 		}
 	}
 	return nil
@@ -238,6 +243,16 @@ func (d *discovery) readConfigs(ctx context.Context, c *client, topics []*source
 
 // tieringConfigs switch tiered storage on in Apache Kafka, Confluent Platform and Redpanda.
 var tieringConfigs = []string{"remote.storage.enable", "confluent.tier.enable", "redpanda.remote.write"}
+
+// redpandaStorageMode replaces Redpanda's other tiering configs, unless it is "unset".
+const redpandaStorageMode = "redpanda.storage.mode"
+
+func isTiered(configs []kmsg.DescribeConfigsResponseResourceConfig) bool {
+	if mode := valueOf(configs, redpandaStorageMode); mode != "" && mode != "unset" {
+		return mode != "local"
+	}
+	return slices.ContainsFunc(tieringConfigs, func(name string) bool { return valueOf(configs, name) == "true" })
+}
 
 func valueOf(configs []kmsg.DescribeConfigsResponseResourceConfig, name string) string {
 	for _, c := range configs {
@@ -261,14 +276,17 @@ func (d *discovery) selectConfigs(topic string, list []kmsg.DescribeConfigsRespo
 		if c.Value == nil || isBuiltIn && !slices.Contains(retentionConfigs, c.Name) {
 			continue
 		}
+		if c.Name == "delete.retention.ms" && *c.Value == "-1" {
+			c.Value = new(strconv.FormatInt(math.MaxInt64, 10)) // Redpanda then keeps tombstones for ever
+		}
 		var reason string
 		switch def := kafkaconfig.TopicConfigByName(c.Name); {
+		case c.Name == redpandaStorageMode, def != nil && def.ConfiguresTiering():
+			reason = "tiered storage is configured on each cluster"
 		case def == nil:
 			reason = "Felix does not have this config"
 		case def.Inapplicable() != "":
 			reason = "it has no effect in Felix"
-		case def.ConfiguresTiering():
-			reason = "tiered storage is configured on each cluster"
 		case !metadata.IsMirroredConfig(c.Name):
 			reason = "replication is configured on each cluster"
 		case def.ConfiguresSchemas() && !d.copiesSchemas:

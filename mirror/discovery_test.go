@@ -2,12 +2,14 @@ package mirror
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
@@ -125,4 +127,46 @@ func FuzzMetadataAndConfigs(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestRedpandasConfigsAreUnderstood(t *testing.T) {
+	for mode, want := range map[string]bool{"local": false, "unset": true, "tiered": true, "cloud": true} {
+		configs := []kmsg.DescribeConfigsResponseResourceConfig{
+			{Name: "delete.retention.ms", Value: new("-1"), Source: kmsg.ConfigSourceDefaultConfig},
+			{Name: redpandaStorageMode, Value: &mode},
+			{Name: "redpanda.remote.write", Value: new(strconv.FormatBool(mode == "local" || mode == "unset"))},
+		}
+		d := new(discovery)
+		if got := d.selectConfigs("orders", configs)["delete.retention.ms"]; got != "9223372036854775807" {
+			t.Errorf("tombstones are kept for %s ms", got)
+		}
+		if isTiered(configs) != want || !strings.Contains(d.skipped[0].Reason, "tiered storage") {
+			t.Errorf("mode %s: tiered is %t, and the status has %+v", mode, !want, d.skipped)
+		}
+	}
+}
+
+func TestSourceWithAnOldProtocolIsRejectedWithTheVersionThatItNeeds(t *testing.T) {
+	for _, old := range []kmsg.Key{kmsg.Fetch, kmsg.Metadata} {
+		runFixture(t, []string{"orders"}, func(f *fixture) {
+			f.source.Change(func() {
+				f.source.Intercept = func(_ kmsg.Request, next func() kmsg.Response) kmsg.Response {
+					resp := next()
+					if versions, ok := resp.(*kmsg.ApiVersionsResponse); ok {
+						for i, k := range versions.ApiKeys {
+							if k.ApiKey == old.Int16() {
+								versions.ApiKeys[i].MaxVersion = 6
+							}
+						}
+					}
+					return resp
+				}
+			})
+			m := &metadata.Mirror{Tenant: testTenant, Source: metadata.MirrorSource{Addrs: []string{f.source.Addr}}}
+			_, err := New(memnet.Context(f.t), f.opts).Check(f.t.Context(), m)
+			if err == nil || !strings.Contains(err.Error(), "Kafka 2.1") {
+				t.Errorf("with %s version 6, got %v", old.Name(), err)
+			}
+		})
+	}
 }

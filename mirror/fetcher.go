@@ -141,6 +141,9 @@ func (f *fetcher) fetch(ctx context.Context, claimed []*partition, wait time.Dur
 			c.finish(p, sourceError(r.ErrorCode))
 		default:
 			round.offset = offsets[i]
+			// Only the first partition with records gets a batch whatever its size (KIP-74).
+			unlimited := (i == 0 || responseBytes == 0) && resp.ThrottleMillis == 0
+			round.mayHide = unlimited && f.client.source.isRedpanda()
 			// An idle partition whose last batch the source has compacted is never fetched at its end. It has no new
 			// batch at all, and would keep the other partitions out of every request if it stayed alone.
 			if end := p.shard.Bounds().End; round.offset >= end || ids.Offset(r.HighWatermark) == end {

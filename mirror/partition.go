@@ -93,6 +93,10 @@ type partition struct {
 	progress               progress
 	served                 time.Time // when a response last had a batch
 
+	// The source has ended at hiddenEnd since hiddenSince, without returning a batch. The time is zero otherwise.
+	hiddenEnd   ids.Offset
+	hiddenSince time.Time
+
 	awaitsSpaceSince time.Time // zero unless the copy waits for disk space
 	spaceProblem     string
 
@@ -181,6 +185,8 @@ type fetched struct {
 	conn           *net.Conn
 	sent, received time.Time
 	maxBatchBytes  int
+	// mayHide is set if the source is one that hides batches, and would have returned any other batch of the partition.
+	mayHide bool
 	// reportMissed stores that the source has deleted the offsets [from, to) before they were copied.
 	reportMissed func(ctx context.Context, id ids.ShardID, from, to ids.Offset) error
 }
@@ -203,6 +209,11 @@ func (p *partition) store(ctx context.Context, f *fetched, r *kmsg.FetchResponse
 		bytes += len(batches[i].data)
 		p.served = f.received
 	}
+	if len(r.RecordBatches) > 0 {
+		p.hiddenSince = time.Time{}
+	} else if last, ok := p.hiddenBatch(f, end); ok {
+		batches = []batch{last}
+	}
 	if ok, err := p.checkOverlap(f, end, batches); !ok {
 		if err == nil && end == p.sourceEnd {
 			p.progress.observe(end, end, f.received) // compaction may have removed the last batch from the source
@@ -223,6 +234,25 @@ func (p *partition) store(ctx context.Context, f *fetched, r *kmsg.FetchResponse
 		return bytes, p.shard.AdvanceStart(start)
 	}
 	return bytes, nil
+}
+
+// hiddenBatch returns an empty batch for the source's last offset, once fetches have failed to return anything up to
+// there for confirmTime. Redpanda's compaction replaces a last batch with a placeholder that no fetch returns, so no
+// later batch would reveal the gap. end is that of the copy.
+func (p *partition) hiddenBatch(f *fetched, end ids.Offset) (_ batch, ok bool) {
+	switch {
+	case !f.mayHide || !p.shard.Topic().Config.CleanupCompact || p.sourceEnd <= max(end, p.sourceStart):
+		// An empty response has other causes here, and filling the gap would drop the records for good.
+		return batch{}, false
+	case p.hiddenSince.IsZero() || p.hiddenEnd != p.sourceEnd:
+		p.hiddenEnd, p.hiddenSince = p.sourceEnd, f.received
+	}
+	if f.received.Sub(p.hiddenSince) < confirmTime {
+		return batch{}, false
+	}
+	data := recordbatch.Empty(int64(p.sourceEnd-1), 1, 0)
+	h, err := recordbatch.ParseHeader(data)
+	return batch{h, data}, err == nil
 }
 
 // firstCopied returns the offset since which the copy is complete. The log starts there at once, whereas the source's
@@ -447,6 +477,7 @@ func (p *partition) finish(err error, now time.Time) {
 	if p.err = err; err == nil {
 		p.backoff = 0
 	} else {
+		p.hiddenSince = time.Time{}
 		p.backoff = min(max(2*p.backoff, minBackoff), maxBackoff)
 	}
 	p.retryAt = now.Add(p.backoff)

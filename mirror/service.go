@@ -23,6 +23,7 @@ import (
 	"github.com/felixlog/felix/internal/pace"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/mirror/connector"
 	"github.com/felixlog/felix/mirror/mirrortypes"
 	"github.com/felixlog/felix/queue"
 	"github.com/felixlog/felix/queue/schedule"
@@ -230,6 +231,14 @@ func (s *Service) checkSource(ctx context.Context, m *metadata.Mirror) (plan mir
 		return plan, err
 	}
 	defer control.Close()
+	// Metadata has worked, but a service that imitates Kafka may offer only an older Fetch.
+	versions, err := control.versions(ctx)
+	if err != nil {
+		return plan, err
+	}
+	if newest, _ := versions.LookupMaxKeyVersion(kmsg.Fetch.Int16()); newest < minFetchVersion {
+		return plan, errors.New(connector.TooOld("the source"))
+	}
 	d, err := discover(ctx, control, image, m, true)
 	if err != nil {
 		return plan, err

@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -55,6 +56,8 @@ func (s *Service) newSource(m *metadata.Mirror, clock *pace.Clock) (*source, err
 	c, err := connector.New(m.Source, connector.Options{Dialer: s.dialer, Clock: clock})
 	return &source{addrs: m.Source.Addrs, clusterID: m.ClusterID, connector: c, clock: clock}, err
 }
+
+func (s *source) isRedpanda() bool { return strings.HasPrefix(s.clusterID, "redpanda.") }
 
 // newKafkaClient returns a client with the source's credentials. extra takes precedence over the other options.
 func (s *source) newKafkaClient(addrs []string, extra ...kgo.Opt) (*kgo.Client, error) {

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 )
@@ -26,6 +27,12 @@ func (e credentialError) Error() string { return string(e) }
 // Describe converts the error of a request to addr into a text that names the setting to check.
 func Describe(addr string, err error) string {
 	return cmp.Or(describeKnown(addr, err), fmt.Sprintf("a request to %s failed: %v", addr, err))
+}
+
+// TooOld describes a broker that lacks the versions of Fetch or Metadata that a mirror needs.
+func TooOld(addr string) string {
+	return addr + " lacks the protocol of Kafka 2.1 or later, which a mirror needs: upgrade it, or copy its topics " +
+		"with MirrorMaker 2"
 }
 
 // describeKnown is like Describe, but returns "" for an error without a known remedy.
@@ -51,6 +58,8 @@ func describeKnown(addr string, err error) string {
 		return fmt.Sprintf("the TLS handshake with %s failed (%v): check that this listener uses TLS", addr, handshake)
 	case isNetwork && op.Op == "dial":
 		return fmt.Sprintf("cannot connect to %s (%v): check the address", addr, op.Err)
+	case strings.Contains(err.Error(), "below the user defined min"): // kgo has no value for it
+		return TooOld(addr)
 	case isConnectionLimit(err):
 		return addr + " has too many new connections: try again, or use larger brokers"
 	case errors.Is(err, kerr.SaslAuthenticationFailed):
