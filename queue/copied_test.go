@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -84,6 +85,66 @@ func TestMirrorLeavesAQueueAloneThatIsUsedHere(t *testing.T) {
 				h.info()
 				h.expect("further polls do not write the mark again", h.stateLogEnd(), before)
 			})
+		})
+	}
+}
+
+// setMirrorState gives the topic a mirror in the metadata too.
+func (h *harness) setMirrorState(state metadata.MirrorState) {
+	h.loadAsMirrored()
+	h.updateTopicImage(func(t *metadata.Topic) { t.Mirror = &metadata.MirroredTopic{Name: "m", State: state} })
+}
+
+func TestCopyTakesNoClaimOrChangeWhileItsTopicIsReadOnly(t *testing.T) {
+	run(t, Options{}, 3, func(ctx context.Context, h *harness) {
+		h.setMirrorState(metadata.Mirroring)
+		h.follow(1, false, 1)
+		h.equal(results(h.Seek(ctx, 0, true)), results(1, false, nil))
+		for state, want := range map[metadata.MirrorState]errcode.Kind{
+			metadata.Mirroring: errcode.PolicyViolation, metadata.MirrorStopping: errcode.NotEnoughReplicas,
+		} {
+			h.setMirrorState(state)
+			_, pollErr := h.Poll(ctx, upTo(1))
+			_, _, seekErr := h.Seek(ctx, 0, false)
+			_, deleteErr := h.Delete(ctx)
+			for i, err := range []error{pollErr, seekErr, deleteErr, h.Ack(ctx, 0)} {
+				h.expect(fmt.Sprint("the error of request ", i), errcode.Of(err), want)
+			}
+		}
+		h.expect("the status names the rejected poll", len(h.info().Warnings), 1)
+		h.setMirrorState(metadata.MirrorStopped)
+		h.expect("the warning has ended", len(h.info().Warnings), 0)
+		h.wantPoll(upTo(1), "1/1")
+	})
+}
+
+func TestQueueThatIsCreatedOnAReadOnlyTopicYieldsToItsSourceUntilThatIsWritable(t *testing.T) {
+	for _, c := range []struct {
+		version        metadata.MetadataVersion
+		created, later metadata.MirrorState
+		yields         bool
+	}{
+		{metadata.MetadataV4, metadata.Mirroring, metadata.Mirroring, true},
+		{metadata.MetadataV3, metadata.Mirroring, metadata.Mirroring, false}, // its workers may have moved here
+		{metadata.MetadataV4, metadata.Mirroring, metadata.MirrorStopped, false},
+	} {
+		var denial error
+		opts := Options{Admit: func(ids.TopicID, string, string, bool) error { return denial }}
+		run(t, opts, 3, func(ctx context.Context, h *harness) {
+			b := metadata.NewBuilder(h.image)
+			b.SetMetadataVersion(c.version)
+			h.image = b.Build(h.image.Version() + 1)
+			h.setMirrorState(c.created)
+			denial = errors.New("the source may have the queue")
+			h.equal(h.Start(ctx, Earliest, 0), denial)
+			denial = nil
+			h.ok(h.Start(ctx, Earliest, 0))
+			h.wantPoll(upTo(1), "0/1")
+			h.info()
+			h.restart()
+			h.setMirrorState(c.later)
+			h.follow(ids.NoOffset, true, 0)
+			h.follow(2, !c.yields, map[bool]ids.Offset{true: 2}[c.yields])
 		})
 	}
 }

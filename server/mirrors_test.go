@@ -10,8 +10,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 	"github.com/felixlog/felix/queue"
 	"github.com/felixlog/felix/queue/schedule"
 )
@@ -34,6 +37,60 @@ func TestQueuePositionsRequireDescribeOnTheTopicAndTheGroup(t *testing.T) {
 	want := map[string]string{metadata.ConfigQueuePositions: "some", metadata.ConfigQueuePositions + ".visible": "0"}
 	if !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestSettingsForMirrorsOmitHiddenGroupsAndDeniedDeadLetterTopics(t *testing.T) {
+	s := startSecuredNode(t)
+	s.login("default").want(s.request(kmsg.CreateTopics, 5, "Topic", "dead"), 0)
+	s.apply(metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{{
+		Topic:   metadata.TopicRef{Tenant: "default", Namespace: "default", Name: "dead"},
+		Changes: []kafkaconfig.ConfigChange{{Name: metadata.ConfigAcceptsDeadLetters, Value: "true"}},
+	}}})
+	s.addUser("default", "eve", "kafka.read:kafka-topic:default/dead") // but not the queue's topic
+	image := s.controller.Image()
+	eve := access.DeadLetterAuthor(image, &auth.Identity{
+		Tenant: "default", Principal: metadata.UserPrefix + "eve", Origin: &auth.Origin{Unrestricted: true},
+	}, nil)
+	set := func(topic ids.TopicID, group, author, source string, pairs ...string) {
+		cmd := metadata.SetGroupConfig{
+			Tenant: "default", Topic: topic, Group: group,
+			Grant: metadata.DeadLetterGrant{Topic: "dead", Sources: []string{source}, Author: author},
+		}
+		for pair := range slices.Chunk(pairs, 2) {
+			cmd.Changes = append(cmd.Changes, kafkaconfig.ConfigChange{Name: pair[0], Value: pair[1]})
+		}
+		s.apply(cmd)
+	}
+	for group, author := range map[string]string{"allowed": "", "revoked": eve, "hidden": ""} {
+		set(s.orders, "q-"+group, author, "", metadata.QueueDeadLetterTopic, "dead")
+		set(ids.TopicID{}, "g-"+group, author, "orders", metadata.ShareDeadLetterTopic, "dead")
+	}
+	set(ids.TopicID{}, "ordered", "", "orders", metadata.GroupOrder, "key")
+	set(ids.TopicID{}, "elsewhere", "", "other", metadata.GroupOrder, "key", metadata.ShareDeadLetterTopic, "dead")
+	permissions := []string{"kafka.describe_configs:kafka-topic:default/orders"}
+	for _, group := range []string{"q-allowed", "q-revoked", "g-allowed", "g-revoked", "ordered", "elsewhere"} {
+		permissions = append(permissions, "kafka.describe:kafka-group:default/"+group)
+	}
+	s.addUser("default", "mirror", permissions...)
+	for name, want := range map[string]map[string]string{
+		metadata.ConfigQueueSettings: {
+			"felix.queue.settings": "some", "felix.queue.settings.q-allowed": "dead_letter_topic=dead",
+			"felix.queue.settings.q-revoked": "dead_letters_denied=true", "felix.group.order.ordered": "true",
+			"felix.group.dead.letters.g-allowed": "true",
+		},
+		metadata.ConfigGroups: {
+			"felix.groups": "some", "felix.groups.g-allowed": "true", "felix.groups.g-revoked": "true",
+			"felix.groups.ordered": "true", "felix.groups.elsewhere": "true",
+		},
+	} {
+		got, req := map[string]string{}, s.request(kmsg.DescribeConfigs, 4, "ConfigNames", name)
+		for _, c := range s.login("mirror").want(req, 0).(*kmsg.DescribeConfigsResponse).Resources[0].Configs {
+			got[c.Name] = *c.Value
+		}
+		if !maps.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
 	}
 }
 
