@@ -200,7 +200,7 @@ func (t *tracker) copyGroups(
 
 // announce sends applied to every node. One that misses it catches up with the next snapshot.
 func (t *tracker) announce(ctx context.Context, applied appliedSnapshot) {
-	if len(applied.Admit)+len(applied.Starts)+len(applied.Unreadable) == 0 {
+	if len(applied.Admit)+len(applied.Starts)+len(applied.Unreadable)+len(applied.Abandoned) == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
@@ -212,6 +212,7 @@ func (t *tracker) announce(ctx context.Context, applied appliedSnapshot) {
 func (s *Service) serveApplied(_ context.Context, _ ids.NodeID, applied appliedSnapshot) (none rpc.Empty, _ error) {
 	s.opts.Gate.release(applied.Admit)
 	s.opts.Gate.prolong(applied.Unreadable)
+	s.opts.Gate.abandon(applied.Abandoned)
 	b := s.opts.Broker
 	if b == nil {
 		return none, nil

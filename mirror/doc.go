@@ -6,8 +6,8 @@
 // Every node runs a [Service]. For each mirror it runs up to two tasks:
 //
 //   - On a broker, a copier appends to the shards that the node leads. It has two fetchers for each source broker.
-//   - On the controllers' leader, a tracker makes topics, partitions, configs, group offsets, schedules and schemas
-//     follow the source, and completes promotions.
+//   - On the controllers' leader, a tracker makes topics, partitions, configs, group offsets, settings, schedules and
+//     schemas follow the source, and completes promotions.
 //
 // # Invariants
 //

@@ -23,8 +23,9 @@ const (
 	// waitLifetime is how long a wait lasts after its last request, and its admission after it was granted. A later
 	// request may follow newer commits on the source, so it waits again.
 	waitLifetime = 15 * time.Second
-	// maxStoppedWait limits the wait for a topic that has stopped, because its source may be gone for good. After
-	// overdueWait, the tracker stores the newest offsets that it has for such a topic.
+	// maxStoppedWait limits the wait for a topic that has stopped, because its source may be gone for good. It counts
+	// from the source's last response, if that is earlier than the request. After overdueWait, the tracker stores the
+	// newest offsets that it has for such a topic.
 	maxStoppedWait = 28 * time.Second
 	overdueWait    = 15 * time.Second
 	// maxWaitingBytes limits the waits for one mirror on one node. Their groups are sent to the tracker and to the source.
@@ -70,6 +71,7 @@ type wait struct {
 	since, expires time.Time
 	admitted       bool
 	unreadable     bool // the source has responded without the group's offsets
+	abandoned      bool // the source has not responded for maxStoppedWait
 }
 
 // waitingGroup identifies the waits that a group had on one node when it was collected.
@@ -172,7 +174,8 @@ func (g *Gate) admit(
 		w.expires = now.Add(waitLifetime)
 		// A group whose offsets were withheld would skip its backlog, also if the mirror is paused or cut off later.
 		withheld := !hasOffset && w.unreadable
-		if !t.Copying() && !withheld && now.Sub(w.since) >= maxStoppedWait {
+		timedOut := w.abandoned || now.Sub(w.since) >= maxStoppedWait
+		if !t.Copying() && !withheld && timedOut {
 			w.admitted = true
 			g.logger.Warn("a group starts without fresh offsets: remove the mirror if its source is gone",
 				zap.String("mirror", group.mirror), zap.String("group", fmt.Sprintf("%.200s", group.group)),
@@ -251,6 +254,17 @@ func (g *Gate) prolong(unreadable []waitingGroup) {
 	for _, in := range unreadable {
 		for _, w := range g.groups[groupKey{in.Mirror, in.Group}] {
 			w.unreadable = true
+		}
+	}
+}
+
+// abandon records that the source of these groups has not responded for maxStoppedWait.
+func (g *Gate) abandon(collected []waitingGroup) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, in := range collected {
+		for _, w := range g.groups[groupKey{in.Mirror, in.Group}] {
+			w.abandoned = true
 		}
 	}
 }

@@ -34,20 +34,22 @@ type promotion struct {
 // of topics are copied, no transaction is open, and the source has been idle for quietTime. Otherwise the error
 // describes what the promotion waits for.
 func (p *promotion) observe(
-	snap *sourceSnapshot, topics []*metadata.Topic, shards map[ids.ShardID]shardStatus, status *trackerStatus,
+	snap *sourceSnapshot, topics []*metadata.Topic, shards map[ids.ShardID]shardStatus,
 ) error {
 	ends := map[topicPartition]ids.Offset{}
 	var obstacle error
 	for _, t := range topics {
 		for i := range int32(len(t.Partitions)) {
 			tp := topicPartition{t.FullName(), i}
-			end, hasEnd := snap.ends[tp]
+			_, hasEnd := snap.ends[tp]
+			end, ticks := snap.writesEnd(tp)
 			stable, hasStable := snap.stable[tp]
 			previous, hasPrevious := p.ends[tp]
 			ends[tp] = end
 			movedSincePrevious := hasPrevious && previous != end
 			// snap has applied, so the copy has reached end. If it is longer, the source has grown since snap was read.
-			movedSinceSnap := shards[t.Shard(i)].End != end
+			// The scan for ticks has covered those records.
+			movedSinceSnap := !ticks && shards[t.Shard(i)].End != end
 			switch {
 			case !hasEnd || !hasStable:
 				// The next reading usually resolves this, so it must not hide an obstacle that needs the operator.
@@ -56,10 +58,7 @@ func (p *promotion) observe(
 				}
 			case movedSincePrevious || movedSinceSnap:
 				obstacle = fmt.Errorf("%v is still being written on the source: stop or move its producers", tp)
-				if i == 0 && status.schedulesOf(tp.topic).Exist {
-					obstacle = fmt.Errorf("%w; %s", obstacle, tickingRemedy)
-				}
-			case stable != end:
+			case stable < end, stable > end && !ticks:
 				// The stop would abort a transaction that the source may yet commit.
 				obstacle = fmt.Errorf("%v has an open transaction on the source", tp)
 			}
@@ -94,7 +93,8 @@ func (t *tracker) promote(
 ) error {
 	all, status := m.TopicsIn(t.opts.Controller.Image()), t.current()
 	promoting := slices.DeleteFunc(slices.Clone(all), func(t *metadata.Topic) bool { return !isPromoting(t) })
-	if err := r.promotion.observe(snap, promoting, shards, &status); err != nil {
+	t.scanTicks(ctx, control, r, snap, promoting, laterEnds(snap, promoting, shards))
+	if err := r.promotion.observe(snap, promoting, shards); err != nil {
 		return err
 	}
 	// Repeat the check that preceded the promotion. Since then, a topic may have appeared that cannot be copied.
@@ -120,6 +120,22 @@ func (t *tracker) promote(
 	}
 	t.logger.Info("promoted topics", zap.Int("topics", len(promoting)))
 	return nil
+}
+
+// laterEnds returns the ends in snap, or those of the copies where they are longer.
+func laterEnds(
+	snap *sourceSnapshot, topics []*metadata.Topic, shards map[ids.ShardID]shardStatus,
+) map[topicPartition]ids.Offset {
+	ends := maps.Clone(snap.ends)
+	for _, t := range topics {
+		for p := range int32(len(t.Partitions)) {
+			tp := topicPartition{t.FullName(), p}
+			if end, known := ends[tp]; known {
+				ends[tp] = max(end, shards[t.Shard(p)].End)
+			}
+		}
+	}
+	return ends
 }
 
 // requestedStop describes the running promotion of m as its request did.
@@ -219,15 +235,22 @@ func (t *tracker) expirePromotion(ctx context.Context, m *metadata.Mirror) {
 	t.logger.Warn("abandoned a promotion; its topics are read-only again", zap.String("waiting_for", waitingFor))
 }
 
-// watchPromoted lists the promoted topics that have grown on the source. Nothing can stop its producers from here.
+// watchPromoted lists the promoted topics that have been written on the source. Nothing can stop its producers from here.
 // It returns a description of each partition that it could not check.
 func (t *tracker) watchPromoted(
-	ctx context.Context, control *client, topics []*metadata.Topic, found map[string]bool,
+	ctx context.Context, control *client, r *round, topics []*metadata.Topic, found map[string]bool,
 ) (unwatched []string) {
 	// If the source has created a topic again, its offsets are unrelated to the stop offsets.
 	watched := func(t *metadata.Topic) bool { return wasPromoted(t) && found[t.FullName()] }
 	partitions := partitionsOf(topics, watched)
 	ends, _ := listOffsets(ctx, control, latestOffset, partitions) // the source may be gone
+	if !r.foreignSource {
+		var unread []topicPartition
+		ends, unread = r.ticks.advance(ctx, control, topics, ends, t.opts.MaxBatchBytes)
+		for _, tp := range unread {
+			delete(ends, tp)
+		}
+	}
 	for _, tp := range partitions {
 		if _, read := ends[tp]; !read {
 			unwatched = append(unwatched,

@@ -16,9 +16,6 @@ const (
 	lastingFailures = 2
 	// staleSchedules is the age from which a copy is reported even without a problem.
 	staleSchedules = 3 * trackInterval
-
-	tickingRemedy = "its schedules write to it too, but deleting them there deletes them here: instead postpone the " +
-		"frequent ones on the source with a later --at in felixctl schedule set, or revoke their author's permission to write"
 )
 
 // scheduleStatus is the state of one topic's schedules.

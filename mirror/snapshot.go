@@ -29,12 +29,17 @@ type sourceSnapshot struct {
 	found  map[string]bool
 	stable map[topicPartition]ids.Offset // only during a promotion
 	ends   map[topicPartition]ids.Offset // high watermarks
+	// writes holds the result of tickScans.advance for the topics that have schedules.
+	writes map[topicPartition]ids.Offset
 	// endsRead is when the ends had arrived. It is long after read if the source was slow to respond.
 	endsRead time.Time
 	// unknown holds the reason for each topic of which an end or the queues are missing.
 	unknown map[string]string
 	// postponed lists the topics that are probably about to be copied. A group's output may be in them.
 	postponed []string
+	// hidden lists the copies that the source has not listed for maxPostponement. It has deleted them together with their
+	// ACLs, or has revoked the permission, which looks the same. They do not fail, because the permission may return.
+	hidden []string
 
 	noneListed bool     // the source's list of groups was empty
 	unlisted   error    // why that list may be incomplete
@@ -71,8 +76,7 @@ func (t *tracker) readPositions(ctx context.Context, m *metadata.Mirror, control
 	image := t.opts.Controller.Image()
 	topics := m.TopicsIn(image)
 	// A partition without a start keeps its records until the next snapshot.
-	copying := partitionsOf(topics, (*metadata.Topic).Copying)
-	snap.starts, _ = listOffsets(ctx, control, earliestOffset, copying)
+	snap.starts, _ = listOffsets(ctx, control, earliestOffset, partitionsOf(topics, followsOffsets))
 	if err := snap.readGroups(ctx, control, m); err != nil {
 		snap.problem = err.Error()
 		return snap
@@ -187,13 +191,14 @@ func (snap *sourceSnapshot) shortfall(t *metadata.Topic, shards map[ids.ShardID]
 }
 
 // blocker returns the first delay that counts. If there is none, it returns the topics to which snap can apply. A topic
-// that the running promotion leaves out delays only itself.
+// that the running promotion leaves out delays only itself, and so does a hidden one while no promotion runs.
 func (snap *sourceSnapshot) blocker(
 	m *metadata.Mirror, topics []*metadata.Topic, shards map[ids.ShardID]shardStatus,
 ) (_ note, ready []*metadata.Topic) {
 	ready = slices.Clone(topics)
 	for _, d := range snap.delays(topics, shards) {
-		if d.Topic == "" || !slices.Contains(m.LeftOut, d.Topic) {
+		ignored := m.Cutover.PromoteByMs == 0 && slices.Contains(snap.hidden, d.Topic)
+		if d.Topic == "" || !ignored && !slices.Contains(m.LeftOut, d.Topic) {
 			return d, nil
 		}
 		ready = slices.DeleteFunc(ready, func(t *metadata.Topic) bool { return t.FullName() == d.Topic })
@@ -207,7 +212,7 @@ func (snap *sourceSnapshot) request(name string, usable map[string]*metadata.Top
 	withState := g.shardsWithState(usable)
 	return copiedGroup{
 		Share: g.share, Complete: snap.complete(name, usable), WithState: withState,
-		Offsets: append(snap.resolve(usable, g.offsets), snap.emptyPartitions(g, usable)...),
+		Offsets: append(snap.resolve(usable, g.offsets), snap.startingOffsets(g, usable)...),
 		Queues:  append(withoutShards(snap.resolve(usable, g.queues), withState), snap.deletedQueues(name, usable)...),
 	}
 }
@@ -267,7 +272,7 @@ func (snap *sourceSnapshot) admission(w waitingGroup, stored map[string]*metadat
 		return w, false
 	}
 	except := map[ids.TopicID]bool{}
-	for name := range g.topics() {
+	for _, name := range slices.AppendSeq(slices.Clone(g.lastSubscribed), maps.Keys(g.topics())) {
 		// The offsets of a topic that the source has replaced will never be stored.
 		if id, isCopy := snap.topics[name]; isCopy && snap.found[name] && stored[name] == nil {
 			except[id] = true
@@ -294,7 +299,7 @@ func (snap *sourceSnapshot) newStarts(usable map[string]*metadata.Topic, failed 
 	}
 	starts := map[topicPartition]copiedOffset{}
 	for tp, start := range snap.starts {
-		if t := usable[tp.topic]; t != nil && !needed[t.ID] {
+		if t := usable[tp.topic]; t != nil && t.Copying() && !needed[t.ID] {
 			starts[tp] = copiedOffset{Offset: start}
 		}
 	}

@@ -60,3 +60,15 @@ func TestNewTrackerNamesTheGroupsWhoseSubscriptionsItHasNotSeen(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 }
+
+func TestShareGroupWithoutAPositionStartsAtTheOldestRecordUnlessFelixLacksItsQueue(t *testing.T) {
+	for want, queues := range map[int]map[string]topicQueues{2: nil, 1: {"jobs": {extent: "all"}}} {
+		snap := &sourceSnapshot{
+			groups: map[string]*sourceGroup{"g": {share: true, lastSubscribed: []string{"jobs"}}}, queues: queues,
+			starts: map[topicPartition]ids.Offset{{"jobs", 1}: 0},
+		}
+		if got := snap.request("g", promotedJobs(snap)).Offsets; len(got) != want || got[want-1].Offset != 0 {
+			t.Errorf("got %+v, want %d offsets", got, want)
+		}
+	}
+}

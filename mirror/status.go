@@ -312,7 +312,11 @@ func (r *running) problems(image *metadata.Image, m *metadata.Mirror) (problems 
 			// The topic may have failed or stopped since the source was read. It then delays nothing.
 			ended := func(t *metadata.Topic) bool { return t.FullName() == status.Delays[0].Topic && !t.Copying() }
 			if !slices.ContainsFunc(m.TopicsIn(image), ended) {
-				problems = append(problems, "no offsets are copied, because "+status.Delays[0].Text)
+				problem := status.Delays[0].Text
+				if status.OffsetsProblem != "" {
+					problem = "no offsets are copied, because " + problem
+				}
+				problems = append(problems, problem)
 			}
 		}
 		if status.SchemasProblem != "" {

@@ -17,7 +17,7 @@ import (
 )
 
 // Most clients commit only in partitions from which they have read a record. A group can therefore run on the source
-// without an offset in a quiet partition. If it moves after its producers, "latest" skips what they have written here.
+// without an offset in a quiet partition. With "latest", it would skip the records that arrive while it moves.
 
 // readSubscriptions sets the topics of the groups that may have members. After an error, a group's topics are
 // known only from its offsets.
@@ -108,19 +108,31 @@ func (snap *sourceSnapshot) isEmpty(t *metadata.Topic, tp topicPartition) bool {
 	return known && start == snap.ends[tp]
 }
 
-// emptyPartitions returns the stop offsets of the empty partitions in which g has no offset. They pass no record. They
-// are stored during the promotion already, because the group may leave the source as soon as that ends.
-func (snap *sourceSnapshot) emptyPartitions(g *sourceGroup, usable map[string]*metadata.Topic) (list []copiedOffset) {
+// startingOffsets returns the oldest offset of each partition in which g has none. The group's position there is
+// unknown, and so is its auto.offset.reset, so no later offset is sure to skip nothing.
+func (snap *sourceSnapshot) startingOffsets(g *sourceGroup, usable map[string]*metadata.Topic) (list []copiedOffset) {
 	for _, tp := range g.uncommitted(usable) {
-		switch t := usable[tp.topic]; {
-		case !snap.isEmpty(t, tp):
-		case isPromoting(t):
-			list = append(list, copiedOffset{Shard: t.Shard(tp.partition), Offset: snap.ends[tp]})
-		case wasPromoted(t):
-			list = append(list, copiedOffset{Shard: t.Shard(tp.partition), Offset: t.StopOffset(tp.partition)})
+		t := usable[tp.topic]
+		shard := t.Shard(tp.partition)
+		start, known := snap.starts[tp]
+		// An offset below the start here would be out of range, and the group would go to the end after all.
+		start = max(start, snap.localEnds[shard].Start, t.Mirror.Shards[tp.partition].Accounted)
+		switch {
+		case snap.lacksQueue(g, tp) && (!snap.isEmpty(t, tp) || t.InMirrorState(metadata.Mirroring)):
+		case t.ReadOnly():
+			list = append(list, copiedOffset{Shard: shard, Offset: min(start, snap.ends[tp])})
+		case known || snap.isEmpty(t, tp):
+			list = append(list, copiedOffset{Shard: shard, Offset: min(start, t.StopOffset(tp.partition))})
 		}
 	}
 	return list
+}
+
+// lacksQueue reports whether a Felix source has no queue for the share group g in a partition without an offset. It may
+// have been deleted there, and must not repeat its jobs here.
+func (snap *sourceSnapshot) lacksQueue(g *sourceGroup, tp topicPartition) bool {
+	_, isFelix := snap.queues[tp.topic]
+	return g.share && isFelix
 }
 
 // groupRisks describes the groups that have no offset in a partition with records. It includes those that were never
@@ -138,12 +150,13 @@ func (snap *sourceSnapshot) groupRisks(usable map[string]*metadata.Topic) (risks
 	for _, name := range slices.Concat(seen, others) {
 		g, reported := snap.groups[name], ""
 		for _, tp := range g.uncommitted(usable) {
-			if t := usable[tp.topic]; tp.topic == reported || !t.Copying() || snap.isEmpty(t, tp) {
+			t := usable[tp.topic]
+			if tp.topic == reported || !t.Copying() || snap.isEmpty(t, tp) || snap.lacksQueue(g, tp) {
 				continue
 			}
 			reported = tp.topic
-			risks = append(risks, note{Topic: tp.topic, Text: fmt.Sprintf("group %.200q has no offset in %v, so it may "+
-				"skip what is written here before it moves: move it before its producers", name, tp)})
+			risks = append(risks, note{Topic: tp.topic, Text: fmt.Sprintf("group %.200q has no offset in %v, so it "+
+				"starts at the oldest record here, and may repeat records: to avoid that, commit one on the source", name, tp)})
 		}
 	}
 	return risks

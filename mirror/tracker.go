@@ -26,7 +26,8 @@ const (
 	// syncedWrites is how often MirroredTopic.SyncedMs is stored per delete.retention.ms. A new leader assumes that the
 	// copy is as old as the stored time, so it can lose that fraction of the allowed lag.
 	syncedWrites = 16
-	// maxPostponement is how long a topic whose copy cannot begin delays all offsets. A new topic may only lack a leader.
+	// maxPostponement is how long a topic delays all offsets if its copy cannot begin, or the source stops listing it.
+	// A new topic may only lack a leader, and a broker may have outdated metadata.
 	maxPostponement = 30 * time.Second
 	// maxStall is how long the copies may keep every record because no snapshot applies.
 	maxStall = time.Hour
@@ -52,6 +53,8 @@ type tracker struct {
 	resumed bool // the mirror had copies before this node began to track it
 	status  trackerStatus
 	newest  *sourceSnapshot // the latest that has read the groups; it outlasts a pause
+	// responded is the time of the source's last response, or else of the start of the tracking.
+	responded time.Time
 }
 
 // trackerStatus is the outcome of a tracker's latest work. Its slices are immutable.
@@ -114,6 +117,9 @@ type round struct {
 	newGroups       string    // the result of checkNewGroups
 	offline         error     // the result of checkCoordinators
 
+	ticks  tickScans
+	hidden map[string]time.Time // since when the source has not listed each topic that is being copied
+
 	queueSettings, groupSettings settingsCopy // the latest of each
 }
 
@@ -140,6 +146,7 @@ func (t *tracker) setLeading(m *metadata.Mirror, leading bool) {
 	defer t.mu.Unlock()
 	if t.leading != leading {
 		t.leading, t.status, t.newest = leading, trackerStatus{SinceMs: t.opts.Now().UnixMilli()}, nil
+		t.responded = time.Now()
 		t.resumed = len(m.TopicsIn(t.opts.Controller.Image())) > 0
 	}
 	// The other fields outlast a change of the mirror's settings.
@@ -174,7 +181,7 @@ func (t *tracker) lead(ctx context.Context, m *metadata.Mirror, control *client)
 	tasks.Go(func() { t.runSchemas(ctx, m, control) })
 	tasks.Go(func() { t.runSchedules(ctx, m, control) })
 	tasks.Go(func() {
-		for r := new(round); ctx.Err() == nil; {
+		for r := (&round{ticks: tickScans{}}); ctx.Err() == nil; {
 			next := time.Now().Add(trackInterval)
 			t.track(ctx, m, control, r)
 			_ = await.Sleep(ctx, max(time.Until(next), minPause))
@@ -182,6 +189,7 @@ func (t *tracker) lead(ctx context.Context, m *metadata.Mirror, control *client)
 	})
 	// A round can wait long for the source, and must not delay these.
 	tasks.Go(func() { await.Every(ctx, trackInterval, func() { t.serveOverdue(ctx, m) }) })
+	tasks.Go(func() { await.Every(ctx, minPause, func() { t.serveAbandoned(ctx, m) }) })
 	for ; ctx.Err() == nil && t.opts.Leading(); _ = await.Sleep(ctx, time.Second) {
 		t.expirePromotion(ctx, m)
 	}
@@ -312,6 +320,28 @@ func (t *tracker) serveOverdue(ctx context.Context, m *metadata.Mirror) {
 	}
 }
 
+// serveAbandoned ends the waits for stopped topics once the source has not responded for as long as one may last.
+func (t *tracker) serveAbandoned(ctx context.Context, m *metadata.Mirror) {
+	image := t.opts.Controller.Image()
+	t.mu.Lock()
+	// Without an error, the source may only be slow, and the next reading may have newer offsets.
+	gone := (t.status.Error != "" || m.Paused) && time.Since(t.responded) >= maxStoppedWait
+	newest := t.newest
+	t.mu.Unlock()
+	if !gone || m.Cutover.Stops == 0 || image.MetadataVersion() < metadata.MetadataV4 {
+		return
+	}
+	waiting := t.opts.collect(ctx).waiting[m.Name]
+	if newest != nil && len(waiting) > 0 {
+		overdue := slices.Clone(waiting)
+		for i := range overdue {
+			overdue[i].Overdue = slices.Collect(maps.Values(newest.topics))
+		}
+		t.admitEarly(ctx, m, newest, overdue)
+	}
+	t.announce(ctx, appliedSnapshot{Abandoned: waiting})
+}
+
 func (t *tracker) setBlocker(m *metadata.Mirror, blocker string) {
 	if m.Paused && !m.Cutover.FailedOver {
 		blocker = "the mirror is paused"
@@ -327,6 +357,11 @@ func (t *tracker) read(ctx context.Context, m *metadata.Mirror, control *client,
 	allConfigs := time.Since(r.configsRead) >= configInterval || m.Cutover.PromoteByMs != 0
 	snap := t.readPositions(limited, m, control, r)
 	d, err := t.followSource(limited, m, control, allConfigs)
+	if snap.groups != nil || d != nil {
+		t.mu.Lock()
+		t.responded = time.Now()
+		t.mu.Unlock()
+	}
 	// The groups were listed between two discoveries. A coordinator that was offline in either may have been missed.
 	wasOffline := r.offline
 	if d != nil {
@@ -350,9 +385,11 @@ func (t *tracker) read(ctx context.Context, m *metadata.Mirror, control *client,
 	t.publishUncopied(d, topics)
 	snap.readEnds(limited, control, topics, d.found)
 	snap.endsRead = t.opts.Now()
+	snap.hidden = r.checkHidden(topics, d.found, time.Now())
+	t.scanTicks(limited, control, r, snap, topics, snap.ends)
 	t.compareWithNewest(snap)
 	t.admitEarly(ctx, m, snap, nil)
-	snap.unwatched = t.watchPromoted(limited, control, topics, d.found)
+	snap.unwatched = t.watchPromoted(limited, control, r, topics, d.found)
 	return snap
 }
 
@@ -366,6 +403,20 @@ func (r *round) checkPostponed(d *discovery, now time.Time) (topics []string) {
 	}
 	r.postponed = since
 	return topics
+}
+
+// checkHidden returns the value of sourceSnapshot.hidden.
+func (r *round) checkHidden(topics []*metadata.Topic, found map[string]bool, now time.Time) (hidden []string) {
+	since := map[string]time.Time{}
+	for _, t := range topics {
+		if name := t.FullName(); t.Copying() && !found[name] {
+			if since[name] = cmp.Or(r.hidden[name], now); now.Sub(since[name]) >= maxPostponement {
+				hidden = append(hidden, name)
+			}
+		}
+	}
+	r.hidden = since
+	return hidden
 }
 
 // publishUncopied stores which records of the source have no copy, for the checks before a stop.
@@ -393,7 +444,8 @@ func (t *tracker) compareWithNewest(snap *sourceSnapshot) {
 			written[w.Topic] = w.AtMs
 		}
 	}
-	for tp, end := range snap.ends {
+	for tp := range snap.ends {
+		end, _ := snap.writesEnd(tp)
 		if before, ok := previous.ends[tp]; ok && end > before {
 			written[tp.topic] = snap.read.UnixMilli()
 		}

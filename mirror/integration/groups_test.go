@@ -382,3 +382,46 @@ func TestGroupWhoseOffsetsTheSourceWithholdsKeepsWaitingAfterThePromotion(t *tes
 		m.expectNext("denied", "orders", 15*time.Second, "1=b")
 	})
 }
+
+func TestWaitCountsFromTheLastResponseOfARetiredSource(t *testing.T) {
+	testutil.SlowWithRace(t)
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "orders")
+		source.Write("orders", "a", "b")
+		source.Commit("g", "orders", 1)
+		m := startTarget(t, 3).create(source.Addr, apitypes.MirrorSettings{})
+		m.promote(time.Minute)
+		m.awaitState("orders", apitypes.MirrorStopped)
+		source.Stop()
+		m.expectNext("early", "orders", 15*time.Second, "")
+		time.Sleep(20 * time.Second)
+		m.expectNext("g", "orders", 8*time.Second, "1=b")
+		m.expectNext("new", "orders", 8*time.Second, "0=a")
+	})
+}
+
+func TestTopicThatTheSourceHidesStopsOnlyItself(t *testing.T) {
+	testutil.SlowWithRace(t)
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "orders", "retired")
+		source.Write("orders", "a", "b")
+		source.Write("retired", "a", "b")
+		source.Commit("g", "retired", 1)
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
+		m.awaitOffset("g", "retired", 1)
+		source.Edit("retired", func(s *mirrortest.Topic) { s.Unreadable, s.Hidden = true, true })
+		source.Change(func() { source.Groups["g"] = map[string]int64{"orders": 1} })
+		time.Sleep(15 * time.Second)
+		m.expectOffset("g", "orders", -1)
+		m.awaitOffset("g", "orders", 1)
+		m.expectOffset("g", "retired", 1)
+		m.awaitError("retired", apitypes.Mirroring, "denies access")
+
+		// The group may have written to the hidden topic, so a promotion needs the operator's decision.
+		m.promote(time.Minute, "orders")
+		m.expectPromotionWaits("no longer lists topic retired")
+		source.Edit("retired", func(s *mirrortest.Topic) { s.Unreadable, s.Hidden = false, false })
+		m.awaitState("orders", apitypes.MirrorStopped)
+		m.awaitEnd("retired", 2)
+	})
+}

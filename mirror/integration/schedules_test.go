@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/network/memnet"
@@ -218,17 +219,36 @@ func TestNoSchedulesDeletesOnlyTheCopiedOnes(t *testing.T) {
 	}
 }
 
-func TestPromotionNamesARemedyForAScheduleThatKeepsTheSourceBusy(t *testing.T) {
+func TestTicksAreNotWritesToTheSource(t *testing.T) {
 	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		source, m := startScheduling(t, 1)
-		source.setSchedule("sweep", `{"every_ms":2000,"value":"s"}`)
+		source.setSchedule("sweep", `{"every_ms":1000,"value":"s"}`)
+		time.Sleep(30 * time.Second)
+		written := func(f apitypes.MirrorFinding) bool { return f.Kind == mirrortypes.FindingWritten }
+		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, written)
 		m.promote(time.Hour)
-		m.expectPromotionWaits("with a later --at")
-		at := time.Now().Add(time.Minute).UTC().Truncate(time.Second).Format(time.RFC3339)
-		source.setSchedule("sweep", `{"every_ms":2000,"at":%q,"value":"s"}`, at)
+		tick := []kgo.RecordHeader{{Key: schedule.TickHeader, Value: []byte("1")}}
+		for i := range 12 {
+			if i < 6 {
+				source.http().Expect(200, "", "POST /topics/jobs/records", "job")
+			} else {
+				forwarded := &kgo.Record{Topic: "jobs", Key: []byte("sweep"), Headers: tick}
+				testutil.Must(t, source.kafka().ProduceSync(t.Context(), forwarded).FirstErr())
+			}
+			time.Sleep(4 * time.Second)
+			if m.describe().Promotion == nil {
+				t.Fatalf("the promotion has ended during write %d", i)
+			}
+		}
 		m.awaitState("jobs", apitypes.MirrorStopped)
-		m.http().Expect(200, `"next_tick":"`+at, "GET "+schedulesPath+"/sweep", "")
+		m.nodes[0].Restart()
+		time.Sleep(time.Minute)
+		if problem := m.awaitState("jobs", apitypes.MirrorStopped).Error; problem != "" {
+			t.Errorf("the source has only ticked, but the topic has the error %q", problem)
+		}
+		source.produce("jobs", "late")
+		m.awaitError("jobs", apitypes.MirrorStopped, "written on the source after the promotion")
 	})
 }
 

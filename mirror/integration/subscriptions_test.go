@@ -14,7 +14,7 @@ import (
 
 func isAboutGroups(f apitypes.MirrorFinding) bool { return f.Kind == "group" }
 
-func TestRunningGroupGetsTheStopOffsetOnlyOfAnEmptyPartition(t *testing.T) {
+func TestGroupSkipsNothingInAPartitionWithoutAnOffset(t *testing.T) {
 	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "busy", "empty", "expired", "quiet", "unrelated")
@@ -30,10 +30,11 @@ func TestRunningGroupGetsTheStopOffsetOnlyOfAnEmptyPartition(t *testing.T) {
 		source.Change(func() { source.Members = nil }) // applications are often stopped first
 		time.Sleep(10 * time.Second)
 		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, isAboutGroups, "partition 0 of quiet")
+		source.Write("empty", "during the move")
 		m.promote(time.Minute)
 		m.awaitState("empty", apitypes.MirrorStopped)
 		time.Sleep(10 * time.Second)
-		for topic, want := range map[string]int64{"busy": 1, "empty": 0, "expired": 2, "quiet": -1, "unrelated": -1} {
+		for topic, want := range map[string]int64{"busy": 1, "empty": 0, "expired": 2, "quiet": 0, "unrelated": -1} {
 			m.expectOffset("g", topic, want)
 		}
 	})
