@@ -93,6 +93,10 @@ func (s *failoverScenario) play(ctx context.Context) error {
 // failOver kills the source under load, and a node of the target during the failover. It then restarts both.
 func (s *failoverScenario) failOver(ctx context.Context, week *ordinaryWeek, random *rand.Rand) error {
 	source := s.workload.primary
+	// The next step waits for a later copy of all queues.
+	if err := s.workload.standby.changeSource(ctx); err != nil {
+		return err
+	}
 	if err := s.workload.leaveJobsUnfinished(ctx); err != nil {
 		return err
 	}
@@ -114,6 +118,7 @@ func (s *failoverScenario) failOver(ctx context.Context, week *ordinaryWeek, ran
 	}
 	survivor := s.nodes[(slices.Index(s.nodes, victim)+1)%len(s.nodes)]
 	done := make(chan error, 1)
+	s.workload.standby.failingOver.Store(true)
 	go func() {
 		done <- await(ctx, "the failover", func(ctx context.Context) error {
 			_, err := s.felixctlOn(ctx, survivor, "mirror failover source --yes")
@@ -142,6 +147,7 @@ type failoverWorkload struct {
 	mirrorWorkload
 	primary *deployment // the source
 	queue   failoverQueue
+	standby standbyChecks
 }
 
 func (w *failoverWorkload) start(ctx context.Context, d *deployment) error {
@@ -153,6 +159,11 @@ func (w *failoverWorkload) start(ctx context.Context, d *deployment) error {
 			return err
 		}
 	}
+	w.standby.source, w.standby.target, w.standby.violations = w.primary, d, &w.violations
+	if err := w.standby.prepare(ctx); err != nil {
+		return err
+	}
+	w.standby.worker.repeat(ctx, failoverJobPause, w.standby.pollTarget)
 	w.producers.repeat(ctx, transferPause, w.process)
 	w.startQueue(ctx)
 	from := w.primary.nodes[0].ip + kafkaPort + "," + w.primary.nodes[1].ip + kafkaPort
@@ -248,7 +259,9 @@ func (w *failoverWorkload) finish(ctx context.Context) (string, error) {
 	if err := w.d.getJSON(ctx, w.d.nodes[0], "/v1/mirrors/source", &m); err != nil {
 		return "", err
 	}
-	m.Topics = slices.DeleteFunc(m.Topics, func(t apitypes.MirroredTopic) bool { return t.Topic == temporary })
+	m.Topics = slices.DeleteFunc(m.Topics, func(t apitypes.MirroredTopic) bool {
+		return !slices.Contains(failoverTopics, t.Topic)
+	})
 	if len(m.Topics) != len(failoverTopics) {
 		return "", fmt.Errorf("the mirror has the topics %+v", m.Topics)
 	}
@@ -293,8 +306,12 @@ func (w *failoverWorkload) finish(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	standby, err := w.standby.finish(ctx)
+	if err != nil {
+		return "", err
+	}
 	summary := fmt.Sprintf("%d offsets are a prefix of the source's, %d transactions aborted, "+
-		"%d inputs below the copied offsets have their output, %s", copied, aborted, processed, queue)
+		"%d inputs below the copied offsets have their output, %s, %s", copied, aborted, processed, queue, standby)
 	return summary, errors.Join(w.finishConsumer(ctx, committed[mirroredTopic]), w.checkWritable(ctx, mirroredTopic),
 		w.checkWritable(ctx, outputTopic), w.primary.checkAlive())
 }
