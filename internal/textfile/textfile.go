@@ -16,6 +16,9 @@ import (
 // ErrInvalidUTF16 means that the result of a conversion from UTF-16 fails IsText.
 var ErrInvalidUTF16 = errors.New("the input starts with the byte order mark of UTF-16, but is not valid UTF-16 text")
 
+// firstMarkByte is the lowest byte with which a byte order mark starts.
+const firstMarkByte = 0xef
+
 // NewReader returns r without its byte order mark, and converted to UTF-8 if that is a mark of UTF-16. Input without a
 // mark stays unchanged. The conversion replaces invalid data, so check converted text with IsText. NewReader blocks
 // until r has its first byte.
@@ -27,7 +30,7 @@ func NewReader(r io.Reader) (text io.Reader, converted bool, _ error) {
 		return bytes.NewReader(nil), false, nil // a terminal reports the end only once
 	case err != nil:
 		return nil, false, err
-	case start[0] < 0xef: // there is no mark, and the library would delay a first line of less than three bytes
+	case start[0] < firstMarkByte: // there is no mark, and the library would delay a first line of less than three bytes
 		return in, false, nil
 	}
 	start, _ = in.Peek(2) // the next read repeats an error
@@ -54,6 +57,29 @@ func Decode(text []byte) ([]byte, error) {
 	}
 	// Concatenated PEM files have a mark before each part, which encoding/pem would then skip silently.
 	return bytes.ReplaceAll(text, []byte("\n\ufeff-----BEGIN "), []byte("\n-----BEGIN ")), nil
+}
+
+// StripMark is like Decode, but returns a text without a byte order mark as it is, without a copy.
+func StripMark(text []byte) ([]byte, error) {
+	if len(text) == 0 || text[0] < firstMarkByte {
+		return text, nil
+	}
+	return Decode(text)
+}
+
+// ToUTF8 is like StripMark, but rejects a text in another encoding, whose characters a parser would replace.
+func ToUTF8(text []byte) ([]byte, error) {
+	text, err := StripMark(text)
+	if err != nil || utf8.Valid(text) && bytes.IndexByte(text, 0) < 0 { // UTF-16 without a mark has NULs
+		return text, err
+	}
+	number := 0
+	for line := range bytes.Lines(text) {
+		if number++; !utf8.Valid(line) || bytes.IndexByte(line, 0) >= 0 {
+			break
+		}
+	}
+	return nil, fmt.Errorf("line %d of the text is not UTF-8: save or send it as UTF-8", number)
 }
 
 // Read is like os.ReadFile followed by Decode.

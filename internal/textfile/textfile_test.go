@@ -38,3 +38,19 @@ func TestLongTextIsRejectedInsteadOfTruncated(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestToUTF8NamesTheFirstLineInAnotherEncoding(t *testing.T) {
+	for text, want := range map[string]string{
+		"": "", "a\nö": "a\nö", "\ufeffö": "ö", "\xff\xfe\xf6\x00": "ö",
+		"a\n\xf6\n\xf6": "line 2 of the text is not UTF-8: save or send it as UTF-8",
+		"{\x00}\x00":    "line 1 of the text is not UTF-8: save or send it as UTF-8",
+	} {
+		got, err := ToUTF8([]byte(text))
+		if err != nil {
+			got = []byte(err.Error())
+		}
+		if string(got) != want {
+			t.Errorf("%q: got %q, want %q", text, got, want)
+		}
+	}
+}
