@@ -56,6 +56,7 @@ func (n *Node) openSchemas(now func() time.Time) error {
 		n.tasks.onStop(service.ServeRelayed())
 	}
 	n.services.schemaSlots = serde.NewSlots()
+	n.tasks.onStop(n.services.schemaSlots.Close)
 	users := forwarded.Authenticator
 	n.services.localSchemas = service.Handler(access.NewHTTPAuthenticator(users, access.HTTPListener{}).Authenticate)
 	if n.listeners.schemas == nil {

@@ -16,24 +16,21 @@ import (
 	"github.com/twmb/avro"
 )
 
-// avroSchema reads JSON and encodes scalars with the library. It compares and decodes with its own type graph, because
-// the library cannot limit the steps of either.
+// avroSchema compares, encodes and decodes with its own type graph, because the library cannot limit the steps of
+// those. The library validates the schema and encodes decimals.
 type avroSchema struct {
-	root     *avroType
-	compiled *avro.Schema
-	// mayHaveDecimals is false if no type is a decimal.
-	mayHaveDecimals bool
-	// defaultSteps is the work to expand all defaults once; see countDefault.
-	defaultSteps int
-	worstCase    func() avroWorstCase // computed on first use
-	// scalars caches an *avro.Schema for each *avroType with attributes, and for the name of each type without.
-	scalars sync.Map
+	root *avroType
+	// qualifiedBytes is the size of the schema with qualified names, which can be far longer than those in its text.
+	qualifiedBytes int
+	// decimals caches an *avro.Schema for each *avroType that is a decimal.
+	decimals sync.Map
 }
 
 type avroType struct {
 	kind, name string
 	attributes map[string]any
 	fields     []avroField
+	fieldNames map[string]string // by name or alias; only for encoding
 	branches   []*avroType
 	element    *avroType // of an array or map
 }
@@ -69,6 +66,13 @@ const maxDecimalPrecision = 1 << 16
 func (t *avroType) isBigDecimal() bool {
 	return t.kind == "bytes" && t.attributes["logicalType"] == "big-decimal"
 }
+
+// isNumberInBytes reports whether t is a decimal of either kind.
+func (t *avroType) isNumberInBytes() bool { return t.isDecimal() || t.isBigDecimal() }
+
+// isUnframed reports whether a record with the schema t has no length before its bytes, as in Confluent's serializers.
+// One with a logical type keeps its length, or else the decimals that are stored would become other numbers.
+func (t *avroType) isUnframed() bool { return t.kind == "bytes" && t.attributes["logicalType"] == nil }
 
 // isDecimal reports whether t is a valid decimal. The specification treats an invalid one as its underlying type.
 func (t *avroType) isDecimal() bool {
@@ -110,39 +114,27 @@ func parseAvro(text string, refs []Source, lenient bool) (*Schema, error) {
 	}
 	// Recent versions of Confluent's registry require ASCII, but subjects with other letters must be able to evolve.
 	names := avro.WithLaxNames(avro.JavaNaming)
-	costErr, defaultSteps := r.checkDefaultCost(), 0
-	if costErr == nil { // otherwise the library gets no defaults
-		defaultSteps = r.steps
-	}
 	if lenient {
 		names = avro.WithLaxNames(nil)
-	} else if costErr != nil {
-		return nil, costErr
+	} else if err := r.checkDefaultCost(); err != nil {
+		return nil, err
 	} else if err := r.checkDefaults(); err != nil {
 		return nil, err
 	}
-	compiled, err := compileAvro(root, costErr == nil, names)
+	compiled, err := compileAvro(root, names)
 	if err != nil {
 		return nil, err
 	}
-	mayHaveDecimals := strings.Contains(compiled.String(), `"decimal"`)
 	return &Schema{
 		typ: Avro, text: plain, normalized: normalized, serialized: plain, inlined: root.canonical(false),
-		codec: &avroSchema{
-			root: root, compiled: compiled, mayHaveDecimals: mayHaveDecimals, defaultSteps: defaultSteps,
-			worstCase: sync.OnceValue(func() avroWorstCase { return worstCaseOf(root) }),
-		},
+		codec: &avroSchema{root: root, qualifiedBytes: len(compiled.String())},
 	}, nil
 }
 
 // compileAvro compiles the most complete form of root that the library accepts.
-func compileAvro(root *avroType, defaults bool, names avro.SchemaOpt) (s *avro.Schema, err error) {
-	// The library is stricter about defaults than Java. If it rejects one, Encode requires every field.
-	for _, form := range []libraryForm{{defaults: true}, {}, {repair: true, defaults: true}, {repair: true}} {
-		if form.defaults && !defaults {
-			continue
-		}
-		form.defined = map[string]bool{}
+func compileAvro(root *avroType, names avro.SchemaOpt) (s *avro.Schema, err error) {
+	for _, repair := range []bool{false, true} {
+		form := libraryForm{defined: map[string]bool{}, repair: repair}
 		if s, err = avro.Parse(string(appendJSON(nil, form.ofType(root))), names); err == nil {
 			return s, nil
 		}
@@ -334,13 +326,24 @@ func (r *avroResolver) resolveFields(t *avroType) {
 		t.fields = append(t.fields, f)
 	}
 	r.fields = append(r.fields, t.fields...)
+	t.fieldNames = make(map[string]string, len(t.fields))
+	for _, f := range t.fields {
+		t.fieldNames[f.name] = f.name
+	}
+	for _, f := range t.fields {
+		for _, alias := range as[[]any](f.attributes["aliases"]) {
+			if name := as[string](alias); t.fieldNames[name] == "" { // a name takes precedence
+				t.fieldNames[name] = f.name
+			}
+		}
+	}
 }
 
 func shortName(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
 
 func namespaceOf(name string) string { return name[:max(0, strings.LastIndexByte(name, '.'))] }
 
-// checkDefaultCost limits the library's work on defaults. It tries union branches and fills missing fields from
+// checkDefaultCost limits the work to validate defaults. That tries union branches and fills missing fields from
 // their own defaults, and both can take exponential time.
 func (r *avroResolver) checkDefaultCost() error {
 	for _, f := range r.fields {
@@ -351,8 +354,8 @@ func (r *avroResolver) checkDefaultCost() error {
 	return nil
 }
 
-// defaultBytesPerStep is the length of a string or key in a default that counts as one step. The library copies it each
-// time that it fills in the default. It is also the number of an enum's symbols that are searched in one step.
+// defaultBytesPerStep is the length of a string or key in a default that counts as one step. It is also the number of
+// an enum's symbols that are searched in one step.
 const defaultBytesPerStep = 8
 
 // countDefault adds to r.steps the work to expand v as a default of t, trying every branch of a union. It reports
@@ -445,9 +448,8 @@ func (t *avroType) accepts(v any) bool {
 
 // libraryForm builds the self-contained schema that the library compiles. It defines each named type at its first use.
 type libraryForm struct {
-	defined  map[string]bool
-	defaults bool // keep the defaults of fields
-	repair   bool // remove the flaws that Java tolerates and the library rejects
+	defined map[string]bool
+	repair  bool // remove the flaws that Java tolerates and the library rejects
 }
 
 func (l libraryForm) ofType(t *avroType) any {
@@ -484,9 +486,7 @@ func (l libraryForm) ofField(f avroField) any {
 	v := maps.Clone(f.attributes)
 	v["type"] = l.ofType(f.typ)
 	delete(v, "logicalType") // Java ignores it on a field, and so does decode
-	if !l.defaults {
-		delete(v, "default")
-	}
+	delete(v, "default")     // the library is stricter about it than Java; see checkDefaults
 	if !l.repair {
 		return v
 	}

@@ -10,10 +10,33 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func optional(name, typ string) string {
 	return `{"name":"` + name + `","type":["null",` + typ + `],"default":null}`
+}
+
+func logical(kind, name string) string { return `{"type":"` + kind + `","logicalType":"` + name + `"}` }
+
+// expectStored checks that s stores value as want, or rejects it with an error that contains want.
+func expectStored(t *testing.T, s *Schema, value, want string) {
+	t.Helper()
+	payload, err := s.EncodeLimited([]byte(value), "")
+	if err != nil {
+		if json.Valid([]byte(want)) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%.100s for %.200s: got %v, want %s", value, s.Text(), err, want)
+		}
+		return
+	}
+	got, err := s.Decode(payload)
+	if string(got) != want {
+		t.Errorf("%.100s for %.200s: stored %.100s, %v; want %s", value, s.Text(), got, err, want)
+	}
+	if again, err := s.Encode(got, ""); string(again) != string(payload) {
+		t.Errorf("%.100s for %.200s: encoded %q, and then %q, %v", value, s.Text(), payload, again, err)
+	}
 }
 
 // payment is an optional record that accepts an empty object, because all its fields have defaults.
@@ -24,6 +47,7 @@ func payment(typ string) string {
 
 func TestAvroValueThatDoesNotFitIsRejectedByName(t *testing.T) {
 	const fixedDecimal = `{"type":"fixed","name":"F","size":2,"logicalType":"decimal","precision":4,"scale":2}`
+	const duration = `{"type":"fixed","name":"D","size":12,"logicalType":"duration"}`
 	for _, c := range []struct{ typ, fits, misfit string }{
 		{decimal(10, 2), `19.99`, `19.999`},
 		{decimal(4, 2), `99.99`, `100.00`},
@@ -41,6 +65,25 @@ func TestAvroValueThatDoesNotFitIsRejectedByName(t *testing.T) {
 		{`{"type":"map","values":"int"}`, `{"k":1}`, `{"k":1,"k":2}`},
 		{enumE, `"A"`, `"B"`},
 		{fixedF, `"ab"`, `"abc"`},
+		{`"string"`, `"NaN"`, `NaN`},
+		{`"double"`, `1.5`, `"1.5"`},
+		{`{"type":"bytes","logicalType":"big-decimal"}`, `9.99`, `"9.99"`},
+		{logical("string", "uuid"), `"123E4567-e89b-12d3-a456-426614174000"`, `"user-17"`},
+		{logical("string", "uuid"), `"00000000-0000-0000-0000-000000000000"`, `"123e4567e89b12d3a456426614174000"`},
+		{logical("int", "time-millis"), `86399999`, `86400000`},
+		{logical("int", "time-millis"), `0`, `-1`},
+		{logical("long", "time-micros"), `86399999999`, `86400000000`},
+		{logical("int", "date"), `2932896`, `2932897`},
+		{logical("int", "date"), `-719162`, `-719163`},
+		{logical("long", "timestamp-millis"), `253402300799999`, `253402300800000`},
+		{logical("long", "local-timestamp-millis"), `-62135596800000`, `-62135596800001`},
+		{logical("long", "timestamp-micros"), `253402300799999999`, `253402300800000000`},
+		{logical("long", "local-timestamp-micros"), `0`, `1700000000000000000`},
+		{logical("long", "timestamp-nanos"), `9223372036854775807`, `9223372036854775808`},
+		{duration, `"\u0001` + strings.Repeat(`\u0000`, 7) + `1234"`, `"P1Y2M3DT4H5M"`},
+		{duration, `"` + strings.Repeat(`\u0000`, 12) + `"`, `"\u0000\u0000\u0000\u000012345678"`},
+		{duration, `"` + strings.Repeat(`\u0000`, 12) + `"`, `"1234` + strings.Repeat(`\u0000`, 8) + `"`},
+		{logical("long", "time-millis"), `86400000`, `0.5`}, // an invalid logical type is ignored
 	} {
 		s := mustParse(t, Avro, payment(c.typ))
 		value := func(amount string) string { return `{"payment":{"amount":` + amount + `,"payer":"Ada"}}` }
@@ -64,6 +107,57 @@ func TestAvroNullSelectsItsBranchBesideANumber(t *testing.T) {
 	}
 }
 
+func TestAvroDefaultsAreFilledInOrNamed(t *testing.T) {
+	for _, c := range []struct{ typ, value, want string }{
+		{`["long","double","null"]`, `1`, `{"a":{"long":1}}`},
+		{`["bytes","string"]`, `"x"`, `{"a":{"bytes":"x"}}`},
+		{`["null",{"type":"map","values":"null"}]`, `{"null":null}`, `{"a":{"map":{"null":null}}}`},
+		{decimal(4, 2), `"\u0003\u00e7"`, `{"a":9.99}`},
+		{`"double"`, `"1.5"`, `{"a":1.5}`},
+		{`{"type":"record","name":"Q","fields":[` + optional("b", `"int"`) + `]}`, `{"c":1}`, `{"a":{"b":null}}`},
+		{logical("string", "uuid"), `""`, `field "a" must be given, because its default is invalid`},
+		{enumE, `"B"`, `field "a" must be given, because its default is invalid`},
+		{`["n.R","null"]`, `{}`, "levels of nesting"},
+	} {
+		s, err := ParseLenient(Avro, record(`{"name":"a","type":`+c.typ+`,"default":`+c.value+`}`), nil)
+		testutil.Must(t, err)
+		expectStored(t, s, `{}`, c.want)
+	}
+}
+
+func TestAvroFieldIsSetOnlyOnce(t *testing.T) {
+	s := mustParse(t, Avro, record(`{"name":"a","type":"int","aliases":["b"]}`))
+	for value, want := range map[string]string{
+		`{"b":1}`: `{"a":1}`, `{"a":1,"b":2}`: `sets the field "a" twice`, `{"a":1,"c":2}`: `has the member "c"`,
+		`{}`: `lacks the field "a"`, `{NaN:1}`: "needs quotes", "\ufeff" + `{"a":1}`: `{"a":1}`,
+	} {
+		expectStored(t, s, value, want)
+	}
+}
+
+func TestAvroBytesOfAWholeRecordHaveNoLength(t *testing.T) {
+	s := mustParse(t, Avro, `"bytes"`)
+	payload, err := s.Encode([]byte(`"tea"`), "")
+	if got, _ := s.Decoder().Decode([]byte("tea")); string(payload) != "tea" || string(got) != `"tea"` {
+		t.Errorf("encoded %q, %v; decoded %s", payload, err, got)
+	}
+}
+
+func TestAvroRecordIsNotRepairedWhileItIsDecoded(t *testing.T) {
+	for _, c := range []struct{ schema, valid, invalid, want string }{
+		{`"string"`, "\x04ö", "\x02\xf6", "UTF-8"},
+		{`{"type":"map","values":"null"}`, "\x02\x04ö\x00", "\x02\x02\xf6\x00", "UTF-8"},
+		{`"boolean"`, "\x01", "\x02", "does not match"},
+	} {
+		s := mustParse(t, Avro, c.schema)
+		_, err := s.Decode([]byte(c.valid))
+		testutil.Must(t, err)
+		if got, err := s.Decode([]byte(c.invalid)); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: got %s, %v", c.schema, got, err)
+		}
+	}
+}
+
 // avroValues holds schemas with every type, and a value for each.
 var avroValues = []struct{ schema, value string }{
 	{payment(decimal(10, 2)), `{"payment":{"amount":19.99,"payer":"Ada"}}`},
@@ -76,7 +170,7 @@ var avroValues = []struct{ schema, value string }{
 	},
 	{
 		`{"type":"array","items":["null","boolean","int","long","float","double",` + enumE + `,` + fixedF + `,"string"]}`,
-		`[null,true,1,3000000000,0.5,{"double":1e300},"A","ab","abc",{"F":"cd"},{"null":null}]`,
+		`[null,true,1,3000000000,0.5,{"double":1e300},"A",{"string":"ab"},"abc",{"F":"cd"},{"null":null}]`,
 	},
 	{
 		`{"type":"map","values":["null",` + record(optional("map", `"int"`)) + `,{"type":"map","values":["n.R","long"]}]}`,
@@ -94,14 +188,14 @@ var avroValues = []struct{ schema, value string }{
 			optional("m", `{"type":"long","logicalType":"timestamp-millis"}`) + `,` +
 			optional("l", `{"type":"long","logicalType":"local-timestamp-micros"}`) + `,` +
 			optional("n", `{"type":"long","logicalType":"timestamp-nanos"}`)),
-		`{"d":-2147483648,"t":2147483647,"u":86400000000,"m":-9223372036854775808,"l":9223372036854775807,` +
+		`{"d":-719162,"t":86399999,"u":0,"m":-62135596800000,"l":253402300799999999,` +
 			`"n":{"long.timestamp-nanos":-1}}`,
 	},
 	{
 		record(optional("s", `{"type":"string","logicalType":"uuid"}`) + `,` +
 			optional("f", `{"type":"fixed","name":"U","size":16,"logicalType":"uuid"}`) + `,` +
 			optional("p", `{"type":"fixed","name":"P","size":12,"logicalType":"duration"}`)),
-		`{"s":"123E4567-e89b-12d3-a456-426614174000","f":"0123456789abcdef","p":"0123456789ab"}`,
+		`{"s":"123E4567-e89b-12d3-a456-426614174000","f":"0123456789abcdef","p":"\u0001\u0000\u0000\u0000\u0002\u0000\u0000\u000089ab"}`,
 	},
 }
 
@@ -146,7 +240,12 @@ func hasGivenValues(t *avroType, given, got any) bool {
 			func(a, b any) bool { return hasGivenValues(t.element, a, b) })
 	case t.kind == "record", t.kind == "map":
 		for key, value := range as[map[string]any](given) {
-			name, typ := t.memberFor(key)
+			name, typ := key, t.element
+			for _, f := range t.fields {
+				if f.name == t.fieldNames[key] {
+					name, typ = f.name, f.typ
+				}
+			}
 			member, found := as[map[string]any](got)[name]
 			if !found || !hasGivenValues(typ, value, member) {
 				return false

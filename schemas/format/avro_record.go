@@ -1,6 +1,7 @@
 package format
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"encoding/json/jsontext"
@@ -14,19 +15,12 @@ import (
 
 var errMalformed = errors.New("the record is truncated or does not match the schema")
 
-// usualDepth is a capacity for paths that saves allocations.
-const usualDepth = 8
-
-func (s *avroSchema) encode(in *input, _ string) ([]byte, error) {
-	var v any
-	err := s.compiled.DecodeJSON(in.text, &v, avro.TaggedUnions(), avro.RejectUnknownKeys())
-	if err := cmp.Or(s.checkInput(in.text, v), err); err != nil { // checkInput's errors give better advice
-		return nil, err
-	}
-	return s.appendValue(make([]byte, 0, len(in.text)), s.root, v, make([]string, 0, usualDepth))
-}
+var errRecordNotUTF8 = errors.New("the record has a string that is not valid UTF-8")
 
 func (s *avroSchema) decode(payload []byte) ([]byte, error) {
+	if s.root.isUnframed() {
+		payload = appendSized(nil, payload)
+	}
 	d := avroDecoder{in: payload, out: make([]byte, 0, 2*len(payload))}
 	d.value(s.root, 0)
 	if !d.require(len(d.in) == 0) {
@@ -39,6 +33,9 @@ func (s *avroSchema) decode(payload []byte) ([]byte, error) {
 type avroDecoder struct {
 	in, out []byte
 	err     error
+	// members counts those of the record or map that has ended last, and firstMember is the name of its first.
+	members     int
+	firstMember string
 }
 
 // require records an error unless ok, and reports whether decoding can continue.
@@ -79,7 +76,7 @@ func (d *avroDecoder) value(t *avroType, depth int) {
 	case "null":
 		d.out = append(d.out, "null"...)
 	case "boolean":
-		if b := d.read(1); d.err == nil {
+		if b := d.read(1); d.err == nil && d.require(b[0] <= 1) {
 			d.out = strconv.AppendBool(d.out, b[0] == 1)
 		}
 	case "int", "long":
@@ -95,7 +92,7 @@ func (d *avroDecoder) value(t *avroType, depth int) {
 			d.float(math.Float64frombits(binary.LittleEndian.Uint64(b)), 64)
 		}
 	case "string":
-		d.out, _ = jsontext.AppendQuote(d.out, d.read(d.long())) // invalid UTF-8 is replaced
+		appendText(d, d.read(d.long()))
 	case "bytes":
 		d.bytes(t, d.read(d.long()))
 	case "fixed":
@@ -111,6 +108,9 @@ func (d *avroDecoder) value(t *avroType, depth int) {
 			d.member(f.name, f.typ, depth)
 		}
 		d.out = closeJSON(d.out, '}')
+		if d.members = len(t.fields); d.members > 0 {
+			d.firstMember = t.fields[0].name
+		}
 	case "union":
 		d.union(t, depth)
 	case "array":
@@ -119,13 +119,33 @@ func (d *avroDecoder) value(t *avroType, depth int) {
 			d.out = append(d.out, ',')
 		})
 	case "map":
-		d.blocks('{', '}', func() { d.member(string(d.read(d.long())), t.element, depth) })
+		d.entries(t, depth)
+	}
+}
+
+func (d *avroDecoder) entries(t *avroType, depth int) {
+	count, first := 0, ""
+	d.blocks('{', '}', func() {
+		key := string(d.read(d.long()))
+		if count++; count == 1 {
+			first = key
+		}
+		d.member(key, t.element, depth)
+	})
+	d.members, d.firstMember = count, first
+}
+
+// appendText prints a string. It does not replace invalid UTF-8, because that JSON would encode another record.
+func appendText[T string | []byte](d *avroDecoder, text T) {
+	var err error
+	if d.out, err = jsontext.AppendQuote(d.out, text); err != nil {
+		d.err = cmp.Or(d.err, errRecordNotUTF8)
 	}
 }
 
 func (d *avroDecoder) member(name string, t *avroType, depth int) {
 	if d.err == nil {
-		d.out, _ = jsontext.AppendQuote(d.out, name) // invalid UTF-8 is replaced
+		appendText(d, name)
 		d.out = append(d.out, ':')
 		d.value(t, depth+1)
 		d.out = append(d.out, ',')
@@ -141,12 +161,26 @@ func (d *avroDecoder) union(t *avroType, depth int) {
 	isNull := func(b *avroType) bool { return b.kind == "null" }
 	branch, optional := t.branches[i], len(t.branches) == 2 && slices.ContainsFunc(t.branches, isNull)
 	if optional || isNull(branch) {
+		start := len(d.out)
 		d.value(branch, depth+1)
+		if d.looksTagged(branch, d.out[start:]) {
+			d.out = append(slices.Insert(d.out, start, append(appendJSON([]byte("{"), branch.label()), ':')...), '}')
+		}
 		return
 	}
 	d.out = append(d.out, '{')
 	d.member(branch.label(), branch, depth)
 	d.out = closeJSON(d.out, '}')
+}
+
+// looksTagged reports whether encode would take the only member of an optional value for the name of a branch. text is
+// the JSON of that value, which has just been decoded.
+func (d *avroDecoder) looksTagged(branch *avroType, text []byte) bool {
+	isObject := branch.kind == "record" || branch.kind == "map"
+	if d.err != nil || !isObject || d.members != 1 {
+		return false
+	}
+	return string(text) == `{"null":null}` || branch.hasTag(d.firstMember) && bytes.HasSuffix(text, []byte("}}"))
 }
 
 func (d *avroDecoder) blocks(opening, closing byte, item func()) {

@@ -53,6 +53,9 @@ func (d *Decoder) Type() Type { return d.schema.typ }
 // Decode is like Schema.Decode.
 func (d *Decoder) Decode(payload []byte) (json []byte, err error) { return d.schema.Decode(payload) }
 
+// MessageOf is like Schema.MessageOf.
+func (d *Decoder) MessageOf(payload []byte) string { return d.schema.MessageOf(payload) }
+
 // DecodeLimited is like Decode, for JSON that is embedded in a larger document. It rejects a result that could make a
 // parser fail on that whole document: one that EncodeLimited would reject for its nesting, numbers, names or strings.
 func (d *Decoder) DecodeLimited(payload []byte) (json []byte, err error) {
@@ -119,9 +122,13 @@ func (d *Decoder) copyAvroType(t *avroType, copies map[*avroType]*avroType) *avr
 			size += len(as[string](symbol))
 		}
 	}
-	if t.isDecimal() || t.isBigDecimal() {
+	if t.attributes["logicalType"] != nil && (t.kind == "bytes" || t.kind == "fixed") {
 		for _, key := range []string{"logicalType", "precision", "scale"} {
-			if value, ok := t.attributes[key]; ok {
+			value, ok := t.attributes[key]
+			if is[[]any](value) || is[map[string]any](value) {
+				value = false // it is as invalid, and keeps no memory alive
+			}
+			if ok {
 				keep(key, value)
 			}
 		}

@@ -7,14 +7,19 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
+	"slices"
 	"strconv"
+	"strings"
 	"sync"
+
+	"github.com/felixlog/felix/internal/textfile"
 )
 
 // maxDigits limits the length and exponent of numbers, which the libraries expand to exact fractions.
 const maxDigits = 400
 
-// jsonReader checks, measures and decodes a JSON text in one pass. It does not round numbers.
+// jsonReader checks and decodes a JSON text in one pass. It does not round numbers.
 type jsonReader struct {
 	// depthLimit limits the nesting. If it is 0, neither the nesting nor the numbers are limited.
 	depthLimit int
@@ -22,9 +27,9 @@ type jsonReader struct {
 	allowsRepeats bool
 	// discards saves the memory for the decoded value.
 	discards bool
-
-	// values and objects count the text's elements. A long string counts as several values.
-	values, objects int
+	// unquoted is the text before quoteNonFinite, or nil. addedQuotes counts the bytes that it lacks so far.
+	unquoted    []byte
+	addedQuotes int
 
 	d *jsontext.Decoder
 }
@@ -62,7 +67,6 @@ func (r *jsonReader) read(data []byte) (any, error) {
 }
 
 func (r *jsonReader) value() (any, error) {
-	r.values++
 	kind := r.d.PeekKind()
 	if kind == '{' || kind == '[' {
 		if _, err := r.d.ReadToken(); err != nil {
@@ -80,8 +84,8 @@ func (r *jsonReader) value() (any, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case kind == '"':
-		r.values += (len(text) - len(`""`)) / bytesPerStep
+	case kind == '"' && r.wasUnquoted(text):
+		return unquotedWord(unquote(text)), nil
 	case kind == '0' && r.depthLimit > 0 && hasTooManyDigits(text):
 		return nil, tooLarge(maxDigits, "digits in a number")
 	}
@@ -97,9 +101,17 @@ func (r *jsonReader) value() (any, error) {
 	}
 }
 
+// wasUnquoted reports whether the string that was just read has its quotes from quoteNonFinite.
+func (r *jsonReader) wasUnquoted(text []byte) bool {
+	if r.unquoted == nil || r.unquoted[int(r.d.InputOffset())-len(text)-r.addedQuotes] == '"' {
+		return false
+	}
+	r.addedQuotes += len(`""`)
+	return true
+}
+
 // object reads the rest of an object.
 func (r *jsonReader) object() (any, error) {
-	r.objects++
 	var members map[string]any
 	if !r.discards {
 		members = map[string]any{}
@@ -108,6 +120,9 @@ func (r *jsonReader) object() (any, error) {
 		text, err := r.d.ReadValue()
 		if err != nil {
 			return nil, err
+		}
+		if r.wasUnquoted(text) {
+			return nil, fmt.Errorf("the name %s needs quotes", text)
 		}
 		if r.discards {
 			_, err = r.value()
@@ -160,19 +175,50 @@ func hasTooManyDigits(number []byte) bool {
 // input is the JSON of a value to encode. No parser would drop or replace a part of it, because it has no repeated name
 // and only valid Unicode.
 type input struct {
-	text            []byte
-	decoded         any // only for a JSON Schema
-	values, objects int // as in jsonReader
+	text     []byte
+	decoded  any // nil for Protobuf
+	maxSteps int // of Avro's encoder
 }
 
-// readInput checks and measures a value for a schema of type t. depthLimit is as in jsonReader.
+// readInput checks a value for a schema of type t. depthLimit is as in jsonReader.
 func readInput(t Type, text []byte, depthLimit int) (*input, error) {
-	blank := jsonReader{depthLimit: depthLimit, discards: t != JSON}
-	r := blank
+	text, err := textfile.StripMark(text) // the reader rejects invalid UTF-8, and names its position
+	if err != nil {
+		return nil, err
+	}
+	r := jsonReader{depthLimit: depthLimit, discards: t == Protobuf}
 	decoded, err := r.read(text)
-	if err != nil && t == Avro { // its library also accepts an unquoted NaN or infinity
-		r = blank
+	if err != nil && t == Avro {
+		r.unquoted = text
 		decoded, err = r.read(quoteNonFinite(text))
 	}
-	return &input{text: text, decoded: decoded, values: r.values, objects: r.objects}, err
+	return &input{text: text, decoded: decoded}, err
+}
+
+// unquotedWord is a NaN or an infinity without quotes, as Python writes it. Only Avro's float and double accept it.
+type unquotedWord string
+
+// stringOrNonFinite matches a JSON string, or an unquotedWord. The closing quote is optional, because the search for a
+// missing one would be repeated for every later match.
+var stringOrNonFinite = regexp.MustCompile(`"(?:[^"\\]|\\.)*"?|NaN|-?(?:Infinity|Inf|INF)`)
+
+// quoteNonFinite returns data with quotes around each unquotedWord, so that a JSON parser accepts them.
+func quoteNonFinite(data []byte) []byte {
+	if json.Valid(data) {
+		return data
+	}
+	return stringOrNonFinite.ReplaceAllFunc(data, func(token []byte) []byte {
+		if token[0] == '"' {
+			return token
+		}
+		return slices.Concat([]byte(`"`), token, []byte(`"`))
+	})
+}
+
+// describePath names the value at path in an error.
+func describePath(path []string) string {
+	if len(path) == 0 {
+		return "the value"
+	}
+	return fmt.Sprintf("field %q", strings.Join(path, "."))
 }

@@ -30,9 +30,6 @@ func FuzzReaderAgreesWithTheLibrary(f *testing.F) {
 		if want, _ := jsonschema.UnmarshalJSON(bytes.NewReader(text)); !reflect.DeepEqual(got, want) {
 			t.Errorf("got %#v, want %#v", got, want)
 		}
-		if counter.values < countValues(got) || counter.objects != decoder.objects {
-			t.Errorf("counted %d values and %d objects", counter.values, counter.objects)
-		}
 	})
 }
 

@@ -18,6 +18,7 @@ type jsonComparison struct {
 	*search[subschema]
 	anything, nothing *subschema
 	compiled          map[string]measuredPattern
+	clock             matchClock
 }
 
 func (s *jsonSchema) compare(c *comparison, writer codec) {

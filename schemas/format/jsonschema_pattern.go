@@ -1,12 +1,134 @@
 package format
 
 import (
+	"errors"
+	"fmt"
 	"regexp"
 	"regexp/syntax"
 	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unicode"
+
+	"github.com/dlclark/regexp2/v2"
 
 	patterns "github.com/felixlog/felix/internal/pattern"
 )
+
+// The limits of the backtracking engine, whose steps cannot be estimated.
+const (
+	// maxBacktrackingTime applies to one match, and to the sum of those for one value or comparison.
+	maxBacktrackingTime = time.Second
+	// maxBacktrackingSlots lets the stack of one match take 8 MiB.
+	maxBacktrackingSlots = 1 << 20
+	// maxBacktrackingBytes limits an expression, because the timeout does not apply to its compilation.
+	maxBacktrackingBytes = 16 << 10
+)
+
+var errPatternTooSlow = errors.New("takes too long to match: simplify the pattern, or shorten the value")
+
+// pattern is a regular expression of ECMA-262, as JSON Schema specifies. It compiles on first use, because a short
+// expression can need megabytes.
+//
+// Package regexp matches in linear time, so it is used wherever its result is that of ECMA-262. A backtracking engine
+// does the rest, such as lookaheads and backreferences.
+type pattern struct {
+	source       string
+	linear       func() *regexp.Regexp // nil if the package would reject or misread source
+	backtracking func() (*regexp2.Regexp, error)
+}
+
+func newPattern(source string) *pattern {
+	return &pattern{
+		source: source,
+		linear: sync.OnceValue(func() *regexp.Regexp {
+			if strings.Contains(source, "[]") || strings.Contains(source, "[^]") {
+				return nil // for package regexp, that bracket does not end the class
+			}
+			re, _ := regexp.Compile(source)
+			return re
+		}),
+		backtracking: sync.OnceValues(func() (*regexp2.Regexp, error) { return compileBacktracking(source) }),
+	}
+}
+
+func compileBacktracking(source string) (re *regexp2.Regexp, err error) {
+	if len(source) > maxBacktrackingBytes {
+		return nil, fmt.Errorf("the limit is %d bytes", maxBacktrackingBytes)
+	}
+	// Many schemas have escapes like \_ or flags like (?i), which Java, Python and Go accept, and ECMA-262 does not.
+	for _, dialect := range []regexp2.RegexOptions{regexp2.ECMAScript | regexp2.Unicode, regexp2.RE2} {
+		re, err = regexp2.Compile(source, dialect, regexp2.OptionMaxNestingDepth(maxRecursion),
+			regexp2.OptionMaxBacktrackingStackSize(maxBacktrackingSlots))
+		if err == nil {
+			re.MatchTimeout = maxBacktrackingTime
+			return re, nil
+		}
+	}
+	return nil, err
+}
+
+// dividesDialects reports whether \s or the dot treats r differently in ECMA-262 and in package regexp.
+func dividesDialects(r rune) bool {
+	return r == '\r' || r == '\v' || r == '\ufeff' || r > unicode.MaxASCII && unicode.Is(unicode.Z, r)
+}
+
+// matchClock adds up the time of the backtracking engine.
+type matchClock struct{ spent time.Duration }
+
+// match reports whether text contains a match. It fails if that cannot be decided.
+func (p *pattern) match(text string, clock *matchClock) (bool, error) {
+	if re := p.linear(); re != nil && !strings.ContainsFunc(text, dividesDialects) {
+		return re.MatchString(text), nil
+	}
+	start := time.Now()
+	re, err := p.backtracking()
+	if err != nil {
+		clock.spent += time.Since(start)
+		return false, fmt.Errorf("the schema's pattern %#.100q cannot be evaluated: %w", p.source, err)
+	}
+	engineTimer.mu.RLock()
+	defer engineTimer.mu.RUnlock()
+	engineTimer.used.Store(true)
+	matched, err := re.MatchString(text)
+	if clock.spent += time.Since(start); err != nil || clock.spent > maxBacktrackingTime {
+		return false, fmt.Errorf("the schema's pattern %#.100q %w", p.source, errPatternTooSlow)
+	}
+	return matched, nil
+}
+
+// engineTimer guards the goroutine with which the backtracking engine notices timeouts. The process has only one.
+var engineTimer struct {
+	mu   sync.RWMutex // each match holds it for reading, because it would never time out without the goroutine
+	used atomic.Bool
+}
+
+// StopPatternTimer waits for the end of the goroutine that times the patterns of JSON schemas. That otherwise ends
+// about two seconds after the last match. A later match starts it again.
+func StopPatternTimer() {
+	if engineTimer.used.Swap(false) {
+		engineTimer.mu.Lock()
+		defer engineTimer.mu.Unlock()
+		regexp2.StopTimeoutClock()
+	}
+}
+
+// patternFailure is the panic with which a pattern ends a validation. The library's interface has no error, and either
+// result could accept an invalid value, because a pattern may be negated.
+type patternFailure struct{ err error }
+
+// String implements jsonschema.Regexp.
+func (p *pattern) String() string { return p.source }
+
+// MatchString implements jsonschema.Regexp.
+func (p *pattern) MatchString(text string) bool {
+	matched, err := p.match(text, new(matchClock))
+	if err != nil {
+		panic(patternFailure{err})
+	}
+	return matched
+}
 
 // Package regexp matches in linear time, but a short expression can compile to a program of many megabytes. These
 // weights estimate that memory, in the steps of a comparison or of EncodeLimited. A node is an element of the
@@ -18,6 +140,8 @@ const (
 	parseStepsPerByte = 2
 	// caseFoldSteps is for each range outside ASCII if the case is ignored. The parser then visits every code point in it.
 	caseFoldSteps = 10000
+	// backtrackingStepsPerByte applies to the length of an expression that package regexp cannot parse.
+	backtrackingStepsPerByte = 4
 	// nodeSteps covers a node's instructions.
 	nodeSteps = 3
 	// groupsPerStep applies to each node, because matching may keep the position of every capturing group for it.
@@ -53,7 +177,8 @@ func measurePattern(source string, spend func(steps int) bool) (nodes int) {
 	}
 	tree, err := syntax.Parse(source, syntax.Perl)
 	if err != nil {
-		return 1 // compiling fails at the same point
+		spend(backtrackingStepsPerByte * len(source))
+		return 1 // only the backtracking engine can compile it
 	}
 	nodes = patterns.CountNodes(tree)
 	spend(nodes*(nodeSteps+tree.MaxCap()/groupsPerStep) + min(nodes, maxOnePassNodes)*width/onePassBytesPerStep)
@@ -61,7 +186,7 @@ func measurePattern(source string, spend func(steps int) bool) (nodes int) {
 }
 
 type measuredPattern struct {
-	re    *regexp.Regexp // nil if the expression is not supported
+	*pattern
 	nodes int
 }
 
@@ -77,12 +202,19 @@ func (c *jsonComparison) matches(source, name string) bool {
 		if !c.spend(0) {
 			return false
 		}
-		p.re, _ = regexp.Compile(source)
+		p.pattern = newPattern(source)
 		c.compiled[source] = p
 	}
-	if p.re == nil {
+	length := 1 + len(name)
+	if re := p.linear(); re != nil {
+		length += groupMatchBytes * re.NumSubexp()
+	}
+	if !c.spend(p.nodes * length / comparisonMatchesPerStep) {
 		return false
 	}
-	length := 1 + len(name) + groupMatchBytes*p.re.NumSubexp()
-	return c.spend(p.nodes*length/comparisonMatchesPerStep) && p.re.MatchString(name)
+	matched, err := p.match(name, &c.clock)
+	if errors.Is(err, errPatternTooSlow) || c.clock.spent > maxBacktrackingTime {
+		c.spend(maxSteps)
+	}
+	return matched // an invalid pattern matches nothing, so that its subject can still get a corrected version
 }

@@ -10,8 +10,8 @@ const (
 	textFactor, objectBytes, valueBytes = 8, 2000, 600
 	// patternStepBytes is the memory for a step of measurePattern.
 	patternStepBytes = 100
-	// defaultStepBytes is the memory for a step of countDefault, because the library keeps each default expanded.
-	defaultStepBytes = 16
+	// qualifiedFactor applies to the size of an Avro schema with qualified names.
+	qualifiedFactor = 4
 )
 
 // MemoryBytes estimates the memory that s keeps alive, including the parts that encoding compiles on first use. It
@@ -20,7 +20,7 @@ func (s *Schema) MemoryBytes() int {
 	n := schemaBytes + len(s.text) + len(s.normalized) + len(s.inlined)
 	switch codec := s.codec.(type) {
 	case *avroSchema:
-		n += s.documentBytes + defaultStepBytes*codec.defaultSteps + codec.nameBytes()
+		n += s.documentBytes + qualifiedFactor*codec.qualifiedBytes
 	case *protoSchema:
 		n += 2*codec.bytes + len(s.serialized) + len(s.canonical) + len(s.normalCanonical) + len(s.numbering)
 	case *jsonSchema:
@@ -39,6 +39,3 @@ func documentMemory(text string) int {
 	return textFactor*len(text) + objectBytes*strings.Count(text, "{") +
 		valueBytes*(strings.Count(text, "[")+strings.Count(text, ","))
 }
-
-// nameBytes estimates the memory for qualified names, which can be far longer than the names in the text.
-func (s *avroSchema) nameBytes() int { return 4 * len(s.compiled.String()) }

@@ -37,6 +37,8 @@ type protoSchema struct {
 	bytes int                  // estimates the memory of file and types
 	// allOptional means that no message has a required field, which saves the library a traversal of each record.
 	allOptional bool
+	// hasClosedEnums is set if a field has an enum that accepts only its declared numbers, as in proto2.
+	hasClosedEnums bool
 }
 
 func parseProtobuf(text string, refs []Source) (*Schema, error) {
@@ -50,7 +52,10 @@ func parseProtobuf(text string, refs []Source) (*Schema, error) {
 		return nil, err
 	}
 	types := messageTypes(root.file)
-	s := &Schema{typ: Protobuf, codec: &protoSchema{root.file, types, l.memoryBytes, !hasRequiredFields(types)}}
+	s := &Schema{typ: Protobuf, codec: &protoSchema{
+		file: root.file, types: types, bytes: l.memoryBytes,
+		allOptional: !hasRequiredFields(types), hasClosedEnums: hasClosedEnums(types),
+	}}
 	if root.printed != "" {
 		s.text, s.normalized = root.printed, root.printed
 	} else {

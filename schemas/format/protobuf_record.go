@@ -188,7 +188,8 @@ func (s *protoSchema) recordFile() protoreflect.FileDescriptor {
 	return f
 }
 
-func (s *protoSchema) decode(payload []byte) ([]byte, error) {
+// messageOf returns the message that the indexes at the start of payload select, and the data after them.
+func (s *protoSchema) messageOf(payload []byte) (protoreflect.MessageDescriptor, []byte, error) {
 	// Message indexes use the same zigzag varints as Avro. An empty list selects the first message.
 	d := avroDecoder{in: payload}
 	count, messages := d.long(), s.recordFile().Messages()
@@ -199,17 +200,26 @@ func (s *protoSchema) decode(payload []byte) ([]byte, error) {
 			i = d.long()
 		}
 		if !d.require(count >= 0 && i >= 0 && i < int64(messages.Len())) || messages.Get(int(i)).IsMapEntry() {
-			return nil, errors.New("the record's message indexes match no message in the schema")
+			return nil, nil, errors.New("the record's message indexes match no message in the schema")
 		}
 		m = messages.Get(int(i))
 		messages = m.Messages()
 	}
+	return m, d.in, nil
+}
+
+func (s *protoSchema) decode(payload []byte) ([]byte, error) {
+	m, payload, err := s.messageOf(payload)
+	if err != nil {
+		return nil, err
+	}
 	budget := wireBudget{messages: maxRecordMessages, nameBytes: maxDecodedBytes, defaults: true, types: s.types}
-	if err := budget.scan(d.in, m, 0); err != nil {
+	if err := budget.scan(payload, m, 0); err != nil {
 		return nil, err
 	}
 	message, types := dynamicpb.NewMessage(m), s.types
-	if err := (proto.UnmarshalOptions{Resolver: types, AllowPartial: s.allOptional}).Unmarshal(d.in, message); err != nil {
+	options := proto.UnmarshalOptions{Resolver: types, AllowPartial: s.allOptional}
+	if err := options.Unmarshal(payload, message); err != nil {
 		return nil, err
 	}
 	if err := budget.scanAny(message, types); err != nil {
@@ -232,7 +242,8 @@ func (s *protoSchema) decode(payload []byte) ([]byte, error) {
 	return withUnknownFields(data, unknown)
 }
 
-func (s *protoSchema) encode(in *input, name string) ([]byte, error) {
+// messageNamed returns a message and its indexes. name may omit the package, and "" stands for the first message.
+func (s *protoSchema) messageNamed(name string) (protoreflect.MessageDescriptor, []byte, error) {
 	file := s.recordFile()
 	messages := file.Messages()
 	if name == "" && messages.Len() > 0 {
@@ -244,20 +255,74 @@ func (s *protoSchema) encode(in *input, name string) ([]byte, error) {
 	var m protoreflect.MessageDescriptor
 	for _, part := range parts {
 		if m = messages.ByName(protoreflect.Name(part)); m == nil || m.IsMapEntry() {
-			return nil, fmt.Errorf("the schema has no message %q", name)
+			return nil, nil, fmt.Errorf("the schema has no message %q", name)
 		}
 		indexes, messages = binary.AppendVarint(indexes, int64(m.Index())), m.Messages()
 	}
 	if slices.Equal(indexes, []byte{2, 0}) {
 		indexes = []byte{0} // the short form for the first message
 	}
+	return m, indexes, nil
+}
+
+func (s *protoSchema) encode(in *input, name string) ([]byte, error) {
+	m, indexes, err := s.messageNamed(name)
+	if err != nil {
+		return nil, err
+	}
 	message := dynamicpb.NewMessage(m)
 	options := protojson.UnmarshalOptions{Resolver: s.types, AllowPartial: s.allOptional}
 	if err := options.Unmarshal(in.text, message); err != nil {
+		if object, _ := new(jsonReader).read(in.text); as[map[string]any](object)[unknownName] != nil {
+			return nil, errUnknownFields
+		}
 		return nil, withFieldPath(err, in.text)
+	}
+	if s.hasClosedEnums {
+		if err := s.checkClosedEnums(message); err != nil {
+			return nil, err
+		}
 	}
 	// Unmarshal has checked the required fields.
 	return proto.MarshalOptions{Deterministic: true, AllowPartial: true}.MarshalAppend(indexes, message)
+}
+
+func hasClosedEnums(types *protoregistry.Types) (found bool) {
+	check := func(f protoreflect.FieldDescriptor) { found = found || f.Enum() != nil && f.Enum().IsClosed() }
+	types.RangeMessages(func(t protoreflect.MessageType) bool {
+		for i := range t.Descriptor().Fields().Len() {
+			check(t.Descriptor().Fields().Get(i))
+		}
+		return !found
+	})
+	types.RangeExtensions(func(t protoreflect.ExtensionType) bool {
+		check(t.TypeDescriptor())
+		return !found
+	})
+	return found
+}
+
+// checkClosedEnums rejects a number that a closed enum does not declare. The library accepts it, but the readers of
+// other languages skip it, and see the field's default instead.
+func (s *protoSchema) checkClosedEnums(root protoreflect.Message) error {
+	return protorange.Options{Resolver: s.types}.Range(root, func(path protopath.Values) error {
+		number, isEnum := path.Index(-1).Value.Interface().(protoreflect.EnumNumber)
+		if !isEnum {
+			return nil
+		}
+		f := path.Index(-1).Step.FieldDescriptor()
+		if f == nil { // an element of a list or a map
+			f = path.Index(-2).Step.FieldDescriptor()
+		}
+		if f.IsMap() {
+			f = f.MapValue()
+		}
+		if enum := f.Enum(); enum.IsClosed() && enum.Values().ByNumber(number) == nil {
+			name := strings.TrimPrefix(path.Path[1:].String(), ".")
+			return fmt.Errorf("field %q must be a value of the enum %s, and cannot be %d", name, enum.FullName(), number)
+		}
+		return nil
+	}, nil)
 }
 
 // errorPosition captures the line and the column in an error of package protojson. Both count from 1.

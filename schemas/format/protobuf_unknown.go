@@ -14,8 +14,11 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// unknownMember lists the fields that a record has and its schema lacks. No field can have this name.
-const unknownMember = `"@unknown":`
+// unknownName is the member that lists the fields that a record has and its schema lacks. No field can have this name.
+const unknownName = "@unknown"
+
+var errUnknownFields = errors.New(`the fields in "@unknown" are not in the schema, so they cannot be encoded: ` +
+	"remove them, or copy the record without decoding it")
 
 // acceptsWireType reports whether the unmarshaller reads a value of type t into f. It keeps others as unknown fields.
 func acceptsWireType(f protoreflect.FieldDescriptor, t protowire.Type) bool {
@@ -87,7 +90,7 @@ func unknownValue(wireType protowire.Type, b []byte) any {
 	return b
 }
 
-// withUnknownFields adds unknownMember to a compact JSON object.
+// withUnknownFields adds unknownName to a compact JSON object.
 func withUnknownFields(object []byte, fields map[string][]any) ([]byte, error) {
 	if object[0] != '{' { // a well-known type, such as Timestamp
 		return nil, errors.New("the record has fields that its schema lacks")
@@ -99,5 +102,5 @@ func withUnknownFields(object []byte, fields map[string][]any) ([]byte, error) {
 	if object = object[:len(object)-1]; len(object) > 1 {
 		object = append(object, ',')
 	}
-	return fmt.Appendf(object, "%s%s}", unknownMember, value), nil
+	return fmt.Appendf(object, "%q:%s}", unknownName, value), nil
 }

@@ -197,14 +197,36 @@ func (s *Schema) Decode(payload []byte) (json []byte, err error) {
 	return json, err
 }
 
+// MessageOf returns the full name of the Protobuf message in a payload for Decode. It returns "" for an invalid
+// payload, and for the other types.
+func (s *Schema) MessageOf(payload []byte) string {
+	if codec, ok := s.codec.(*protoSchema); ok {
+		if m, _, err := codec.messageOf(payload); err == nil {
+			return string(m.FullName())
+		}
+	}
+	return ""
+}
+
+// FullMessageName returns the full name of the Protobuf message that Encode uses for name, or "" if there is none.
+func (s *Schema) FullMessageName(name string) string {
+	if codec, ok := s.codec.(*protoSchema); ok {
+		if m, _, err := codec.messageNamed(name); err == nil {
+			return string(m.FullName())
+		}
+	}
+	return ""
+}
+
 // Encode validates json and converts it to the bytes after a record's schema ID. message names a Protobuf message;
-// the default is the first. Validation has no step limit, so a server must call EncodeLimited instead.
+// the default is the first. Its limits suit a program with one user, so a server must call EncodeLimited instead.
 func (s *Schema) Encode(json []byte, message string) (payload []byte, err error) {
 	defer containFailure(&err)
 	in, err := readInput(s.typ, json, 0)
 	if err != nil {
 		return nil, err
 	}
+	in.maxSteps = trustedStepsFactor * maxEncodeSteps * (1 + len(json)/(trustedStepsFactor*MaxEncodeBytes))
 	return s.codec.encode(in, message)
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/stall"
+	"github.com/felixlog/felix/schemas/format"
 )
 
 // The limits of a node that converts records for its users.
@@ -54,6 +55,9 @@ func NewSlots() *Slots {
 	}
 	return &Slots{Loads: pool(MaxLoads), Parsers: pool(MaxParsers), conversions: pool(maxConversions)}
 }
+
+// Close waits for the goroutine that conversions may have started. Call it once no request is being served.
+func (*Slots) Close() { format.StopPatternTimer() }
 
 // acquire waits up to MaxWait for one of the slots.
 func acquire(ctx context.Context, slots *budget.Pool, slot *budget.Reservation) error {
