@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"net/http"
 	"net/url"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/textfile"
 	"github.com/felixlog/felix/schemas/format"
 )
 
@@ -205,11 +207,18 @@ func (c *call) decodeBody(v any, unsupported ...string) error {
 	if err := c.worker.acquire(c.ctx); err != nil {
 		return err
 	}
+	body, err := textfile.ToUTF8(c.body)
+	if err != nil {
+		return newError(codeBadRequest, "invalid request body: %v", err)
+	}
 	var fields map[string]json.RawMessage
 	for _, into := range []any{&fields, v} {
-		if err := json.Unmarshal(c.body, into); err != nil {
+		if err := json.Unmarshal(body, into); err != nil {
 			return newError(codeBadRequest, "invalid request body: %.200v", err)
 		}
+	}
+	if !jsontext.Value(body).IsValid(jsontext.AllowDuplicateNames(true)) { // Unmarshal has replaced a character
+		return newError(codeBadRequest, "invalid request body: a string has an unpaired surrogate, which UTF-8 cannot store")
 	}
 	for _, name := range unsupported {
 		if !isUnset(fields[name]) {

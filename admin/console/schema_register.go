@@ -15,6 +15,7 @@ import (
 	"github.com/aymanbagabas/go-udiff"
 	"github.com/twmb/franz-go/pkg/sr"
 
+	"github.com/felixlog/felix/internal/textfile"
 	"github.com/felixlog/felix/internal/units"
 	"github.com/felixlog/felix/schemas/format"
 )
@@ -100,6 +101,9 @@ func (d *schemaDraft) schema() (sr.Schema, error) {
 		return sr.Schema{}, invalid("Enter a subject, and select the type of its schema.")
 	case len(d.Text) > format.MaxBytes:
 		return sr.Schema{}, invalid("A schema can have at most %s.", units.FormatBytes(format.MaxBytes))
+	}
+	if _, err := textfile.ToUTF8([]byte(d.Text)); err != nil { // the client would replace those characters
+		return sr.Schema{}, invalid("%s", messageOf(err))
 	}
 	s := sr.Schema{Schema: d.Text, Type: kind}
 	if d.Latest != nil {

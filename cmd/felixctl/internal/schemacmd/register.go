@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sr"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/textfile"
 	"github.com/felixlog/felix/schemas/format"
 )
 
@@ -34,6 +35,9 @@ func (a *app) withSchemaFile(
 		text, err := cli.ReadLimited(args[1], format.MaxBytes)
 		if err != nil {
 			return cli.WithStatus(cli.ExitUsage, err)
+		}
+		if text, err = textfile.ToUTF8(text); err != nil { // the client would replace those characters
+			return cli.UsageErrorf("%s: %w", args[1], err)
 		}
 		s := sr.Schema{Schema: string(text)}
 		name := cmp.Or(*typeFlag, typeByExtension[filepath.Ext(args[1])])
