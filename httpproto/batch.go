@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/textfile"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 )
@@ -23,7 +24,11 @@ const (
 	minElementMemory = 256 << 20
 )
 
-var errNoRecords = invalidf(`the body must have the form {"records":[{"value":...}]}`)
+var (
+	errNoRecords = invalidf(`the body must have the form {"records":[{"value":...}]}`)
+	// A null value deletes its key in a compacted topic, and JavaScript omits a field that is undefined by mistake.
+	errNoValue = invalidf(`it has no value: for a tombstone, write "value":null`)
+)
 
 // elementReserver returns a function to call before decoding a record or a header. An empty one takes far more memory
 // than its text, so the reservation for the body does not cover it.
@@ -52,16 +57,28 @@ func givenPartition(n *int64) (int32, error) {
 // givenRecord has the fields of a record that was read, a delay and an ID. Each has a tag, because a name in another
 // case is slower to find.
 type givenRecord struct {
-	Key         *string       `json:"key"`
-	Value       *string       `json:"value"`
-	KeyBytes    []byte        `json:"key_base64"`
-	ValueBytes  []byte        `json:"value_base64"`
-	Headers     streamedField `json:"headers"`
-	Partition   *int64        `json:"partition"`
-	DelayMs     int64         `json:"delay_ms"`
-	ID          *string       `json:"id"`
-	Offset      int64         `json:"offset"` // the leader assigns it anew
-	TimestampMs int64         `json:"timestamp_ms"`
+	Key         *string           `json:"key"`
+	Value       optional[*string] `json:"value"`
+	KeyBytes    []byte            `json:"key_base64"`
+	ValueBytes  optional[[]byte]  `json:"value_base64"`
+	Headers     streamedField     `json:"headers"`
+	Partition   *int64            `json:"partition"`
+	DelayMs     int64             `json:"delay_ms"`
+	ID          *string           `json:"id"`
+	Offset      int64             `json:"offset"` // the leader assigns it anew
+	TimestampMs int64             `json:"timestamp_ms"`
+}
+
+// optional is a field that tells null from its absence.
+type optional[T any] struct {
+	value   T
+	isGiven bool
+}
+
+// UnmarshalJSONFrom implements json.UnmarshalerFrom.
+func (o *optional[T]) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	o.isGiven = true
+	return json.UnmarshalDecode(d, &o.value)
 }
 
 type givenHeader struct {
@@ -97,12 +114,15 @@ func parseRecords(body []byte, nowMs int64, reserve func() error) (records []*ne
 			return nil, err
 		}
 		key, keyErr := eitherEncoding("key", given.Key, given.KeyBytes)
-		value, valueErr := eitherEncoding("value", given.Value, given.ValueBytes)
+		value, valueErr := eitherEncoding("value", given.Value.value, given.ValueBytes.value)
+		if !given.Value.isGiven && !given.ValueBytes.isGiven {
+			valueErr = errNoValue
+		}
 		partition, partitionErr := givenPartition(given.Partition)
 		delayErr := checkRange("delay_ms", &given.DelayMs, 0, maxDuration.Milliseconds())
 		timestampErr := checkRange("timestamp_ms", &given.TimestampMs, recordbatch.NoTimestamp, math.MaxInt64)
 		idErr := checkExplicitID(given.ID, records)
-		if err := cmp.Or(keyErr, valueErr, partitionErr, delayErr, timestampErr, idErr); err != nil {
+		if err := cmp.Or(keyErr, partitionErr, delayErr, timestampErr, idErr, valueErr); err != nil {
 			return nil, err
 		}
 		if given.DelayMs > 0 {
@@ -228,9 +248,16 @@ func parseBatch(body []byte, isBinary bool, reserve func() error) (records []*ne
 				idempotencyHeader)
 		}
 		partition, err := givenPartition(given.Partition)
-		return &newRecord{key: key, value: value, partition: partition}, cmp.Or(err, given.check())
+		if key != nil && given.Value == nil { // the proxy allows an absent value, which is harmless without a key
+			err = errNoValue
+		}
+		return &newRecord{key: key, value: value, partition: partition}, cmp.Or(given.check(), err)
 	})
-	err := decodeJSON(body, &req, confluentJSON)
+	body, err := textfile.ToUTF8(body) // keys and values are stored as they are, and would not be JSON otherwise
+	if err != nil {
+		return nil, invalidf("the body is not valid JSON: %w", err)
+	}
+	err = decodeJSON(body, &req, confluentJSON)
 	return nonEmpty(records, cmp.Or(err, req.check()))
 }
 

@@ -10,11 +10,12 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/textfile"
 )
 
 var (
 	// confluentJSON accepts all that encoding/json does: names in any case, repeated names, and line breaks in base64.
-	// The format stores keys and values as JSON text, so their strings need not be Unicode.
+	// The format stores keys and values as JSON text, so their strings may have unpaired surrogates.
 	confluentJSON = json.JoinOptions(jsonv1.DefaultOptionsV1(), jsonv1.ReportErrorsWithLegacySemantics(false))
 	// strictJSON also rejects unknown fields, and the strings that decoding would change: those with invalid UTF-8 or an
 	// unpaired surrogate.
@@ -24,8 +25,11 @@ var (
 func decodeStrictly(body []byte, v any) error { return decodeJSON(body, v, strictJSON) }
 
 func decodeJSON(body []byte, v any, opts json.Options) error {
-	err := json.Unmarshal(body, v, opts)
-	if err == nil {
+	body, err := textfile.StripMark(body)
+	if err != nil {
+		return invalidf("%w", err)
+	}
+	if err = json.Unmarshal(body, v, opts); err == nil {
 		return nil
 	}
 	// The library has no error value for a string that is not Unicode, but that is the only syntax that Valid tolerates.

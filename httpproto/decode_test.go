@@ -18,17 +18,20 @@ func TestBatchSyntax(t *testing.T) {
 		{`{"delay_ms":1.5}`, "", `a JSON number where it needs a 64-bit integer, at ".delay_ms"`},
 		{"{\"value\":\"\xff\"}", "", `"/records/0/value" is not UTF-8`},
 		{`{"value":"\ud800"}`, "", "unpaired surrogate: send a record's binary data in"},
-		{`{}]} {`, "", "after top-level value"},
+		{`{"value":""}]} {`, "", "after top-level value"},
 		{`null`, "", "must be an object"},
-		{`{},{"headers":[{"name":1}]}`, "", `record 1: the body has a JSON number where it needs a string, at ".name"`},
+		{`{"value":""},{"headers":[{"name":1}]}`, "", `record 1: the body has a JSON number where it needs a string, at ".name"`},
 		{`{"headers":[{"value":"v"}]}`, "", "record 0: a header must have a name"},
 		{`{"headers":{}}`, "", "must be arrays"},
 		{`{"headers":null,"value":"a\n"}`, "a\n", ""},
 		{`{"value":"a","value":null,"value_base64":"Yg=="}`, "b", ""},
 		{`{"value":"","value_base64":"Yg=="}`, "", "set only one"},
 		{`{"value":"a"}],"records":[{"value":"b"}`, "b", ""},
-		{`{}],"records":null,"records":[`, "", "must have the form"},
-		{`{},`, "", "not valid JSON"},
+		{`{"value":""}],"records":null,"records":[`, "", "must have the form"},
+		{`{"value":""},`, "", "not valid JSON"},
+		{`{"key":"k"}`, "", "record 0: it has no value"},
+		{`{"key":"k","value":null}`, "", ""},
+		{`{"key":"k","value_base64":null}`, "", ""},
 	} {
 		records, err := parseRecords([]byte(`{"records":[`+tc.record+`]}`), 0, func() error { return nil })
 		switch {
@@ -41,7 +44,7 @@ func TestBatchSyntax(t *testing.T) {
 }
 
 func TestRecordsOfABatchShareNoFields(t *testing.T) {
-	body := `{"records":[{"key":"k","value":"v","partition":1,"headers":[{"name":"h"}]},{}]}`
+	body := `{"records":[{"key":"k","value":"v","partition":1,"headers":[{"name":"h"}]},{"value":null}]}`
 	records, err := parseRecords([]byte(body), 0, func() error { return nil })
 	if err != nil || len(records[0].headers) != 1 || !reflect.DeepEqual(records[1], &newRecord{partition: -1}) {
 		t.Errorf("got %v, %v", records, err)
@@ -49,11 +52,23 @@ func TestRecordsOfABatchShareNoFields(t *testing.T) {
 }
 
 func TestConfluentsFormatStoresAnyJSONValueUnchanged(t *testing.T) {
-	for _, value := range []string{`{"a":1,"a":2}`, `"\ud800"`, "\"\xff\"", `[1e999]`} {
+	for _, value := range []string{`{"a":1,"a":2}`, `"\ud800"`, `[1e999]`} {
 		body := `{"Records":[{"delayMs":1,"Value":` + value + `}]}`
 		records, err := parseBatch([]byte(body), false, func() error { return nil })
 		if err != nil || string(records[0].value) != value {
 			t.Errorf("%s: got %v, %v", value, records, err)
+		}
+	}
+}
+
+func TestConfluentsFormatRejectsAKeyWithoutAValueAndOtherEncodings(t *testing.T) {
+	for record, want := range map[string]string{
+		`{}`: "<nil>", `{"key":"k","value":null}`: "<nil>", `{"key":"k"}`: "no value", `{"key":"k","valeu":1}`: "no value",
+		`{"value":"Malmö"}`: "<nil>", "{\"value\":\"Malm\xf6\"}": "not UTF-8",
+	} {
+		_, err := parseBatch([]byte(`{"records":[`+record+`]}`), false, func() error { return nil })
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %q", record, err, want)
 		}
 	}
 }

@@ -42,7 +42,7 @@ func TestHTTPTopicAndCachePermissions(t *testing.T) {
 	noError(t, topicErr)
 	requests := map[string][][2]string{
 		"publish": {
-			{"POST /topics/t/batch", `{"records":[{}]}`},
+			{"POST /topics/t/batch", `{"records":[{"value":null}]}`},
 			{"POST /topics/t/records", ""},
 			{"POST /topics/t", `{"records":[{}]}`},
 			{"POST /topics/t/partitions/0", `{"records":[{}]}`},

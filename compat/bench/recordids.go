@@ -138,7 +138,7 @@ func (b *bench) deployForIDs(
 	if err == nil {
 		err = createResource(ctx, &d.felix, "stream", map[string]any{"stream": httpStream.Name, "durable": true, "shards": 1})
 	}
-	batch := []byte(`{"records":[` + strings.Repeat(`{},`, idsPerBatch-1) + `{}]}`)
+	batch := []byte(`{"records":[` + strings.Repeat(`{"value":null},`, idsPerBatch-1) + `{"value":null}]}`)
 	for i := 0; i < stored/idsPerBatch && err == nil; i++ {
 		err = d.sendWithID(ctx, "batch", strconv.Itoa(i), batch)
 	}

@@ -111,7 +111,7 @@ func TestShareFetchStartsTheQueueOfAPartitionThatARequestWithoutRecordsHasAdded(
 		other, err := kadm.NewClient(cl).CreateTopic(t.Context(), 1, -1, nil, "added")
 		c.must(err)
 		fetch(1, 0, 1, 2, 3)
-		c.via[0].Expect(200, "", "POST /topics/t/batch", `{"records":[{"partition":0},{"partition":1},{"partition":2},{"partition":3}]}`)
+		c.via[0].Expect(200, "", "POST /topics/t/batch", `{"records":[{"partition":0,"value":null},{"partition":1,"value":null},{"partition":2,"value":null},{"partition":3,"value":null}]}`)
 		fetch(1) // the next turn is that of a busy partition, in either order of the topics
 		topic = other
 		fetch(0, 0)

@@ -128,19 +128,19 @@ func TestBadIDsAreRejectedAndStoreNothing(t *testing.T) {
 		c.createTopic("t", 2)
 		for _, id := range []string{"", `""`, longest + "x"} {
 			via.Expect(400, "1 to 255 bytes", writeOne, "v", withID(id))
-			via.Expect(400, "1 to 255 bytes", writeBatch, `{"records":[{}]}`, withID(id))
+			via.Expect(400, "1 to 255 bytes", writeBatch, `{"records":[{"value":null}]}`, withID(id))
 			via.Expect(400, "1 to 255 bytes", "POST /topics/t", `{"records":[{}]}`, withID(id), confluentJSON)
 		}
 		via.Expect(400, "1 to 255 bytes", "POST /topics/new/records", "v", withID(""))
 		via.Expect(404, "", "GET /topics/new/partitions", "")
 		via.Expect(400, "repeated", writeOne, "v", withID("a"), withID("b"))
-		via.Expect(400, "record 1: a record's ID", writeBatch, `{"records":[{"id":"a"},{"id":""}]}`)
-		via.Expect(400, "1 to 255 bytes", writeBatch, `{"records":[{"id":"`+longest+`x"}]}`)
-		via.Expect(400, "every record", writeBatch, `{"records":[{"id":"a"},{}]}`)
-		via.Expect(400, "every record", writeBatch, `{"records":[{},{"id":"a"}]}`, withID("b"))
+		via.Expect(400, "record 1: a record's ID", writeBatch, `{"records":[{"id":"a","value":null},{"id":"","value":null}]}`)
+		via.Expect(400, "1 to 255 bytes", writeBatch, `{"records":[{"id":"`+longest+`x","value":null}]}`)
+		via.Expect(400, "every record", writeBatch, `{"records":[{"id":"a","value":null},{"value":null}]}`)
+		via.Expect(400, "every record", writeBatch, `{"records":[{"value":null},{"id":"a","value":null}]}`, withID("b"))
 		via.Expect(400, "has no id", "POST /topics/t", `{"records":[{"id":"a"}]}`, confluentJSON)
 		batchOf := func(n int) string {
-			return `{"records":[` + strings.Repeat(`{"id":"`+longest+`"},`, n-1) + `{"id":"last"}]}`
+			return `{"records":[` + strings.Repeat(`{"id":"`+longest+`","value":null},`, n-1) + `{"id":"last","value":null}]}`
 		}
 		via.Expect(400, "at most 1000", writeBatch, batchOf(1001))
 		c.expectRecords(0)
@@ -177,7 +177,7 @@ func TestIdempotencyKeyCoversEachRecordOfABatch(t *testing.T) {
 	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
 		c.createTopic("t", 8)
 		const n = 1500 // more than one operation takes
-		body := `{"records":[` + strings.Repeat(`{"value":"same"},`, n-1) + `{}]}`
+		body := `{"records":[` + strings.Repeat(`{"value":"same"},`, n-1) + `{"value":null}]}`
 		first := c.via[0].Expect(200, isNew, writeBatch, body, withID("a"))
 		at := parseWritten(first).Offsets
 		if at[n-1].Partition != at[0].Partition || at[n-1].Offset != n-1 {
@@ -206,7 +206,7 @@ func TestHeaderIsIgnoredAndAnExplicitIDRejectedWhereIDsAreUnavailable(t *testing
 					t.Errorf("%s: got %s", topic, got.Body)
 				}
 			}
-			via.Expect(400, reason, "POST /topics/"+topic+"/batch", `{"records":[{"id":"a"}]}`)
+			via.Expect(400, reason, "POST /topics/"+topic+"/batch", `{"records":[{"id":"a","value":null}]}`)
 			_, err := native.PublishOnce(t.Context(), client.Stream{Name: topic}, "a", client.Record{})
 			if !errors.Is(err, client.ErrInvalidRequest) || !strings.Contains(err.Error(), reason) {
 				t.Errorf("%s: got %v", topic, err)
@@ -277,7 +277,7 @@ func TestFullTableRejectsOnlyNewIDsAndIsReported(t *testing.T) {
 	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
 		via := c.via[0]
 		c.createTopic("t", 1)
-		body := `{"records":[` + strings.Repeat(`{},`, 999) + `{}]}`
+		body := `{"records":[` + strings.Repeat(`{"value":null},`, 999) + `{"value":null}]}`
 		status := func() string { return string(c.Nodes[0].CallAPI("GET", "/v1/placement/replication?limit=1", nil)) }
 		const warning = "will reject new record IDs"
 		var resp testhttp.Response
@@ -340,9 +340,9 @@ func TestRecordsThatWereReadAreWrittenBackExactly(t *testing.T) {
 		c.via[0].Expect(200, old+","+isNew, writeBatch, original, withID("import"))
 		c.via[1].Expect(200, old+","+isRepeat, writeBatch, original, withID("import"))
 
-		future := fmt.Sprintf(`{"records":[{"partition":0},{"partition":1,"timestamp_ms":%d}]}`, now.Add(2*time.Hour).UnixMilli())
+		future := fmt.Sprintf(`{"records":[{"partition":0,"value":null},{"partition":1,"timestamp_ms":%d,"value":null}]}`, now.Add(2*time.Hour).UnixMilli())
 		c.via[0].Expect(400, "record 1", writeBatch, future)
-		c.via[0].Expect(400, "timestamp_ms", writeBatch, `{"records":[{"timestamp_ms":-2}]}`)
+		c.via[0].Expect(400, "timestamp_ms", writeBatch, `{"records":[{"timestamp_ms":-2,"value":null}]}`)
 		c.expectRecords(2)
 		expectNow := func(body string, headers ...string) {
 			t.Helper()
@@ -350,7 +350,7 @@ func TestRecordsThatWereReadAreWrittenBackExactly(t *testing.T) {
 				t.Errorf("%s: got %+v, want the current time", body, got)
 			}
 		}
-		expectNow(`{"records":[{"timestamp_ms":0},{"timestamp_ms":1}]}`)
+		expectNow(`{"records":[{"timestamp_ms":0,"value":null},{"timestamp_ms":1,"value":null}]}`)
 		c.setConfig("message.timestamp.type", "LogAppendTime")
 		expectNow(original)
 		expectNow(original, withID("again"))
@@ -451,11 +451,11 @@ func TestSearchForTheIDsOfAnInvalidBatchUsesNoQuota(t *testing.T) {
 		c.createTopic("t", 1)
 		c.Nodes[0].CallAPI("PATCH", "/v1/tenants/default/quota", map[string]any{"publish_records_per_second": 10})
 		time.Sleep(time.Second)
-		body := `{"records":[` + strings.Repeat(`{},`, 2500) + `{"delay_ms":31536000000}]}`
+		body := `{"records":[` + strings.Repeat(`{"value":null},`, 2500) + `{"delay_ms":31536000000,"value":null}]}`
 		c.via[0].Expect(400, "record 2500", writeBatch, body, withID("a"))
 		c.via[0].Expect(200, isNew, writeOne, "v", withID("b"))
 
-		c.via[0].Expect(200, "", writeBatch, `{"records":[`+strings.Repeat(`{},`, 500)+`{}]}`)
+		c.via[0].Expect(200, "", writeBatch, `{"records":[`+strings.Repeat(`{"value":null},`, 500)+`{"value":null}]}`)
 		c.via[0].Expect(429, "quota_exceeded", writeBatch, body, withID("a")) // a tenant in debt gets no search
 	})
 }

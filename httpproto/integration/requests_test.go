@@ -199,9 +199,9 @@ func TestHTTPKeysGoWhereAKafkaProducerSendsThem(t *testing.T) {
 			c.must(err)
 			want, via := fmt.Sprintf(`"partition":%d,`, r.Partition), c.via[i%3]
 			via.Expect(200, want, "POST /topics/t/records?key="+url.QueryEscape(key), "")
-			via.Expect(200, want, "POST /topics/t", `{"records":[{"key":`+key+`}]}`, confluentJSON)
+			via.Expect(200, want, "POST /topics/t", `{"records":[{"key":`+key+`,"value":null}]}`, confluentJSON)
 			via.Expect(200, want, "POST /topics/t",
-				`{"records":[{"key":"`+base64.StdEncoding.EncodeToString([]byte(key))+`"}]}`, confluentBinary)
+				`{"records":[{"key":"`+base64.StdEncoding.EncodeToString([]byte(key))+`","value":null}]}`, confluentBinary)
 		}
 	})
 }

@@ -53,7 +53,7 @@ func TestWriteWithAnInvalidSchemaIDStoresNothing(t *testing.T) {
 		c.via[0].Expect(400, "no schema ID", "POST /topics/t", `{"records":[{"value":{"item":"tea"}}]}`, confluentJSON)
 		c.via[0].Expect(400, "malformed", "POST /topics/t/records?header="+serde.ValueHeader+":x", valid)
 		c.via[0].Expect(400, "record 1: the value has a malformed", writeBatch,
-			`{"records":[{"partition":0},{"partition":1,"value":"","headers":[{"name":"`+serde.ValueHeader+`","value":"x"}]}]}`)
+			`{"records":[{"partition":0,"value":null},{"partition":1,"value":"","headers":[{"name":"`+serde.ValueHeader+`","value":"x"}]}]}`)
 		c.expectRecords(0)
 
 		for i, w := range writes {
