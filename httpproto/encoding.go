@@ -99,7 +99,11 @@ func (e encoding) appendRecord(dst []byte, r *service.JobRecord, v *decodedValue
 	case v.err != nil:
 		dst = appendText(append(base64Encoding.appendField(dst, "value", r.Value), ','), "schema_error", v.err.Error())
 	default:
-		dst = fmt.Appendf(dst, `"schema_id":%d,"value_json":%s`, v.schemaID, v.json)
+		dst = fmt.Appendf(dst, `"schema_version":%d,`, v.Version)
+		if v.Message != "" {
+			dst = append(appendText(dst, "schema_message", v.Message), ',')
+		}
+		dst = fmt.Appendf(dst, `"schema_id":%d,"value_json":%s`, v.ID, v.JSON)
 	}
 	return e.appendHeaders(append(dst, ','), r.Headers)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/queue/service"
+	"github.com/felixlog/felix/schemas/serde"
 )
 
 func FuzzBase64Encoding(f *testing.F) {
@@ -44,8 +45,8 @@ func TestEachEncodingHasItsFields(t *testing.T) {
 		{base64Encoding, []byte("v"), nil, `"key_base64":null,"value_base64":"dg==","headers":[` +
 			`{"name":"a","value_base64":"Yg=="},{"name_base64":"/w==","value_base64":null}]`},
 		{
-			jsonEncoding, []byte("v"), &decodedValue{json: []byte("{}"), schemaID: 7},
-			`"key":null,"schema_id":7,"value_json":{},` + autoHeaders,
+			jsonEncoding, []byte("v"), &decodedValue{Converted: serde.Converted{JSON: []byte("{}"), ID: 7, Version: 2, Message: "M"}},
+			`"key":null,"schema_version":2,"schema_message":"M","schema_id":7,"value_json":{},` + autoHeaders,
 		},
 		{
 			jsonEncoding, []byte("v"), &decodedValue{err: errors.New(`"`)},

@@ -49,7 +49,6 @@ func (c *call) authorizeSubject(name string) error {
 
 // schemaVersion returns the version with which a write encodes its body, or 0 if it stores the body as it is.
 func (c *call) schemaVersion(r *newRecord) (int, error) {
-	namesSchema := func(h recordbatch.RecordHeader) bool { return string(h.Key) == serde.ValueHeader }
 	switch {
 	case c.query.Has("message") && (!c.query.Has("schema") || c.query.Get("message") == ""):
 		return 0, invalidf("message must name a Protobuf message, and requires schema")
@@ -57,7 +56,7 @@ func (c *call) schemaVersion(r *newRecord) (int, error) {
 		return 0, nil
 	case c.query.Get("tombstone") == "true":
 		return 0, invalidf("a tombstone has no value to encode: remove schema")
-	case slices.ContainsFunc(r.headers, namesSchema):
+	case schemaHeader(r.headers) != nil:
 		// Readers would take the schema from the header, and the value's prefix for data.
 		return 0, invalidf("give either schema or the header %s", serde.ValueHeader)
 	case c.query.Get("schema") == "latest":
@@ -84,9 +83,13 @@ func (c *call) encodeBody(op *operation, r *newRecord) error {
 		return err
 	}
 	message := c.query.Get("message")
-	// JSON has no zero byte, so no other body and message have the same source.
-	if r.source = body; message != "" {
-		r.source = slices.Concat(body, []byte{0}, []byte(message))
+	r.source = body
+	if c.r.Header[idempotencyHeader] != nil {
+		// JSON has no zero byte, so no other body and message have the same source, and neither has the same JSON
+		// without a schema. Before version 4, a repeat may reach a node that adds the zero only with a message.
+		if message != "" || c.s.opts.Broker.Image().MetadataVersion() >= metadata.MetadataV4 {
+			r.source = slices.Concat(body, []byte{0}, []byte(message))
+		}
 	}
 	if r.value, err = c.subject.Encode(c.ctx, version, body, message); err != nil {
 		return conversionError(err)
@@ -151,9 +154,8 @@ func conversionError(err error) error {
 
 // decodedValue is a value as JSON, or the reason why it could not be decoded.
 type decodedValue struct {
-	json     []byte
-	schemaID int
-	err      error
+	serde.Converted
+	err error
 }
 
 // decodeValues is encodePage for jsonEncoding. It stops before a job that exceeds a limit only because of the earlier
@@ -169,9 +171,9 @@ func (c *call) decodeValues(jobs []service.Job, format jobFormat) (objects [][]b
 			continue
 		}
 		if v.err == nil {
-			v.json, v.schemaID, v.err = c.subject.Decode(c.ctx, r.Value, schemaHeader(r.Headers))
+			v.Converted, v.err = c.subject.Decode(c.ctx, r.Value, schemaHeader(r.Headers))
 		}
-		decodedBytes += len(v.json)
+		decodedBytes += len(v.JSON)
 		isFull := errors.Is(v.err, serde.ErrPageFull) || decodedBytes > maxDecodedResponseBytes
 		if isFull && i > 0 {
 			break

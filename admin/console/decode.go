@@ -98,7 +98,7 @@ func (c *schemaCache) attach(rec *record, missing []string) []string {
 		}
 		return loaded, ok
 	}
-	find := func(data []byte, headerName, subject string) *encoded {
+	find := func(part serde.Part, data []byte, headerName, subject string) *encoded {
 		var header []byte
 		for _, h := range rec.headers {
 			if string(h.name) == headerName {
@@ -106,31 +106,31 @@ func (c *schemaCache) attach(rec *record, missing []string) []string {
 			}
 		}
 		// Split may copy its input. Anything that is cut here is still too large to decode.
-		id, payload := serde.Split(data[:min(len(data), 2*maxEncodedBytes)], header[:min(len(header), 2*maxEncodedBytes)])
-		if id == "" {
+		data, header = data[:min(len(data), 2*maxEncodedBytes)], header[:min(len(header), 2*maxEncodedBytes)]
+		ref, hasID := serde.Split(part, data, header)
+		if !hasID {
 			return nil
 		}
-		// A 64-bit number or a binary key can start like a schema ID, so the topic's subjects decide.
-		mayBeNumber, status := len(data) == 8, http.StatusOK
-		if header == nil && (mayBeNumber || subject == keySubject) {
+		status := http.StatusOK
+		if ref.NeedsSubject() {
 			found, ok := get(subject)
 			if !ok {
 				return nil
 			}
 			status = statusOf(found.err)
 		}
-		if mayBeNumber && (status == http.StatusNotFound || status == http.StatusForbidden) {
-			return nil // an attempt could succeed by chance, and show a wrong value
+		if ref.IsChance(status) {
+			return nil
 		}
-		loaded, ok := get(id)
-		e := &encoded{loadedSchema: loaded, id: id, payload: payload}
-		if ok && status == http.StatusNotFound && e.failed() {
-			return nil // a key that can be decoded has a subject with another name
+		loaded, ok := get(ref.ID)
+		e := &encoded{loadedSchema: loaded, id: ref.ID, payload: ref.Payload}
+		if ok && ref.HidesFailure(status) && e.failed() {
+			return nil
 		}
 		return e
 	}
-	rec.encodedKey = find(rec.key, serde.KeyHeader, keySubject)
-	rec.encodedValue = find(rec.value, serde.ValueHeader, valueSubject)
+	rec.encodedKey = find(serde.Key, rec.key, serde.KeyHeader, keySubject)
+	rec.encodedValue = find(serde.Value, rec.value, serde.ValueHeader, valueSubject)
 	return missing
 }
 
@@ -174,8 +174,11 @@ func (c *schemaCache) fetch(ctx context.Context, id string) (*format.Decoder, er
 	}
 	defer slots.Release(slot)
 	registry := newRegistryClient(c.request)
-	if id == keySubject || id == valueSubject {
-		return nil, registry.Do(ctx, http.MethodGet, "/subjects"+subjectPath(streamName(c.request)+id)+"/versions", nil, nil)
+	switch id {
+	case keySubject:
+		return nil, serde.CheckSubject(ctx, registry, streamName(c.request), serde.Key)
+	case valueSubject:
+		return nil, serde.CheckSubject(ctx, registry, streamName(c.request), serde.Value)
 	}
 	unparsed, err := serde.Fetch(ctx, registry, id)
 	if err != nil {

@@ -43,6 +43,7 @@ type payload struct {
 type schemaLabel struct {
 	ID        string // empty if it names none
 	Format    string // empty if the schema could not be loaded
+	Message   string // the full name of a Protobuf message
 	Error     string // why the payload is not decoded
 	Decoded   bool
 	Unwrapped bool // the payload is that of Kafka Connect's envelope

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -112,9 +113,9 @@ func loadPublish(r *request) (any, error) {
 // encodeRecord encodes the key and the value with the topic's schemas, unless the user has chosen raw bytes.
 func (r *request) encodeRecord(page *streamPage, rec *client.Record) error {
 	for _, p := range r.topicSchemas(page) {
-		data := &rec.Value
+		data, header := &rec.Value, serde.ValueHeader
 		if p.Field == keySchemaField {
-			data = &rec.Key
+			data, header = &rec.Key, serde.KeyHeader
 		}
 		// One record without a schema ID stops the consumers of a topic that has a schema, so raw bytes need a choice.
 		switch choice := r.raw(p.Field); {
@@ -123,6 +124,9 @@ func (r *request) encodeRecord(page *streamPage, rec *client.Record) error {
 			return invalid("The subject %s no longer exists. Publish again to send the %s as raw bytes.", choice, p.Name)
 		case p.Unknown != "":
 			return invalid("The %s may need a schema. Confirm that you want to publish it as raw bytes.", p.Name)
+		case slices.ContainsFunc(rec.Headers, func(h client.Header) bool { return h.Key == header }):
+			// Readers would take the schema from the header, and the ID at the start for data.
+			return invalid("Remove the header %s, or publish the %s as raw bytes.", header, p.Name)
 		default:
 			if err := r.encodePart(p, data); err != nil {
 				return err

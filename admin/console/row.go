@@ -38,7 +38,7 @@ func (l rowLayout) decodedExcerpt(raw []byte, e *encoded, limit int) excerpt {
 		shown, label.Decoded = e.decode(), true
 	}
 	if e.schema != nil {
-		label.Format = formatNames[e.schema.Type()]
+		label.Format, label.Message = formatNames[e.schema.Type()], e.schema.MessageOf(e.payload)
 	}
 	label.Error = messageOf(e.err)
 	out := newExcerpt(shown, limit)

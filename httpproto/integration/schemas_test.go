@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -62,11 +63,11 @@ func batchOf(values ...string) string {
 
 func TestJSONIsEncodedAndDecodedInEachFormat(t *testing.T) {
 	testHTTP(t, 3, func(t *testing.T, c *httpCluster) {
-		for i, tc := range []struct{ schemaType, schema, query, payload string }{
-			{"AVRO", saleV1, "", "\x06tea"},
-			{"PROTOBUF", saleProto, "", "\x00\x0a\x03tea"},
-			{"PROTOBUF", saleProto, "&message=shop.Refund", "\x02\x02\x12\x03tea"},
-			{"JSON", `{"properties":{"item":{"type":"string"}}}`, "", tea},
+		for i, tc := range []struct{ schemaType, schema, query, payload, message string }{
+			{"AVRO", saleV1, "", "\x06tea", ""},
+			{"PROTOBUF", saleProto, "", "\x00\x0a\x03tea", `"schema_message":"shop.Sale",`},
+			{"PROTOBUF", saleProto, "&message=shop.Refund", "\x02\x02\x12\x03tea", `"schema_message":"shop.Refund",`},
+			{"JSON", `{"properties":{"item":{"type":"string"}}}`, "", tea, ""},
 		} {
 			name := fmt.Sprint("t", i)
 			topic, queue := " /topics/"+name, " /topics/"+name+"/queues/q/"
@@ -76,7 +77,8 @@ func TestJSONIsEncodedAndDecodedInEachFormat(t *testing.T) {
 			c.via[1].Expect(200, `"offset":0`, "POST"+topic+"/records?schema=1&key=k&header=h:v"+tc.query, `{ "item": "tea" }`)
 			c.via[2].Expect(200, inBase64(prefixed(id, tc.payload)), "GET"+topic+"/partitions/0/records?encoding=base64", "")
 
-			want := fmt.Sprintf(`"key":"k","schema_id":%d,"value_json":%s,"headers":[{"name":"h","value":"v"}]}`, id, tea)
+			want := `"key":"k","schema_version":1,` + tc.message +
+				fmt.Sprintf(`"schema_id":%d,"value_json":%s,"headers":[{"name":"h","value":"v"}]}`, id, tea)
 			c.via[2].Expect(200, want, "GET"+topic+"/partitions/0/records?encoding=json", "")
 			jobs := c.via[0].Expect(200, want, "POST"+queue+"claim", `{"encoding":"json"}`).Records()
 			c.via[1].Expect(200, want, "GET"+queue+"jobs?encoding=json", "")
@@ -155,6 +157,61 @@ func TestRepeatedJSONIsADuplicateAfterLatestHasChanged(t *testing.T) {
 	})
 }
 
+func TestEncodedJSONIsNoDuplicateOfTheSameRawJSON(t *testing.T) {
+	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
+		const writeRaw = "POST /topics/jobs/records"
+		c.register("jobs-value", "AVRO", saleV1)
+		c.via[0].Expect(200, `"duplicate":false`, writeRaw, tea, "Idempotency-Key: raw")
+		c.via[0].Expect(422, "id_reused", writeJSON, tea, "Idempotency-Key: raw")
+		c.via[0].Expect(200, `"duplicate":false`, writeJSON, tea, "Idempotency-Key: encoded")
+		c.via[0].Expect(422, "id_reused", writeRaw, tea, "Idempotency-Key: encoded")
+	})
+}
+
+func TestDecodedValueNamesTheVersionOfItsOwnSubject(t *testing.T) {
+	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
+		c.register("archive-value", "AVRO", saleV2) // the registry names this subject for the ID
+		c.register("jobs-value", "AVRO", saleV1)
+		c.register("jobs-value", "AVRO", saleV2)
+		c.via[0].Expect(200, "", writeJSON, tea)
+		c.via[0].Expect(200, `"schema_version":2,"schema_id":1,`, readJSON, "")
+	})
+}
+
+func TestJSONBodyMayStartWithAByteOrderMark(t *testing.T) {
+	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
+		const mark = "\ufeff"
+		c.registry().Expect(200, `"id":1`, "POST /subjects/jobs-value/versions",
+			mark+`{"schema":`+strconv.Quote(mark+saleV1)+`}`)
+		c.via[0].Expect(200, "", writeJSON, mark+tea)
+		c.via[0].Expect(200, `"value_json":`+tea, jobsQueue+"claim", mark+`{"encoding":"json"}`)
+		c.via[0].Expect(200, "", "POST /topics/jobs/batch", mark+batchOf(tea))
+		c.via[0].Expect(200, "", "POST /topics/jobs", mark+`{"records":[{"value":1}]}`,
+			"Content-Type: application/vnd.kafka.json.v2+json")
+		c.via[0].Expect(200, "", "PUT /topics/jobs/schedules/s?schema=1", mark+`{"cron":"@yearly","value_json":`+tea+`}`)
+
+		c.via[0].Expect(200, "", "POST /topics/raw/records", mark+tea)
+		c.via[0].Expect(200, inBase64(mark+tea), "GET /topics/raw/partitions/0/records?encoding=base64", "")
+	})
+}
+
+func TestRegistryRejectsTextThatItWouldRepair(t *testing.T) {
+	testHTTP(t, 1, func(_ *testing.T, c *httpCluster) {
+		for doc, status := range map[string]int{"Malmö": 200, "Malm\xf6": 400, `\ud800`: 400} {
+			want := map[int]string{200: "Malmö", 400: "UTF-8"}[status]
+			c.registry().Expect(status, want, "POST /subjects/s/versions", `{"schema":"{\"type\":\"int\",\"doc\":\"`+doc+`\"}"}`)
+		}
+	})
+}
+
+func TestPatternWithALookaheadIsEnforced(t *testing.T) {
+	testHTTP(t, 1, func(_ *testing.T, c *httpCluster) {
+		c.register("jobs-value", "JSON", `{"pattern":"^(?![.])[a-z.]+$"}`)
+		c.via[0].Expect(200, "", writeJSON, `"a.b"`)
+		c.via[0].Expect(400, "does not match pattern", writeJSON, `".b"`)
+	})
+}
+
 func TestUndecodableValuesArriveInBase64(t *testing.T) {
 	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
 		c.register("archive-value", "AVRO", saleV1) // the registry names this subject for the ID
@@ -187,9 +244,12 @@ func TestUndecodableValuesArriveInBase64(t *testing.T) {
 		for hex := strings.ReplaceAll(stored.GUID, "-", ""); hex != ""; hex = hex[2:] {
 			guid += "%" + hex[:2]
 		}
+		guidPrefix, err := url.QueryUnescape("%01" + guid)
+		c.must(err)
 		const header = "&header=" + serde.ValueHeader + ":"
 		for query, value := range map[string]string{
-			"": prefixed(id, "\x06tea"), header + "%01" + guid: "\x06tea", header + "x" + header + "%00%00%00%00%01": "\x06tea",
+			"&partition=0": guidPrefix + "\x06tea",
+			"":             prefixed(id, "\x06tea"), header + "%01" + guid: "\x06tea", header + "x" + header + "%00%00%00%00%01": "\x06tea",
 		} {
 			c.via[0].Expect(200, "", "POST /topics/jobs/records?key=k"+query, value)
 			c.via[0].Expect(200, `"schema_id":1,"value_json":`+tea, jobsQueue+"claim", `{"encoding":"json"}`)

@@ -36,22 +36,17 @@ func (f Fault) Explain(topic string, subjects Subjects) string {
 	return fmt.Sprintf("the %s %v, but %s requires one of %s", f.Part, f.Err, topic, subjects)
 }
 
-// Header is the last KeyHeader or ValueHeader of a record.
-type Header struct {
-	Value   []byte
-	Present bool
-}
-
-// Headers holds the Header of each Part.
-type Headers [2]Header
+// Headers holds the value of a record's last KeyHeader and ValueHeader, by Part. It is nil if there is none, or if it
+// is null, because Confluent's deserializers then read the ID at the start of the data.
+type Headers [2][]byte
 
 // Add notes a record's next header, which may have any name.
 func (h *Headers) Add(name, value []byte) {
 	switch string(name) {
 	case KeyHeader:
-		h[Key] = Header{value, true}
+		h[Key] = value
 	case ValueHeader:
-		h[Value] = Header{value, true}
+		h[Value] = value
 	}
 }
 
@@ -99,8 +94,8 @@ func (c *Collector) addPart(record int, part Part, data []byte, headers *Headers
 	}
 	use := Use{Part: part}
 	var err error
-	if headers != nil && headers[part].Present {
-		use.ID, _, err = FromHeader(headers[part].Value)
+	if headers != nil && headers[part] != nil {
+		use.ID, _, err = FromHeader(headers[part])
 	} else {
 		use.ID, _, err = FromPrefix(data)
 	}

@@ -115,3 +115,17 @@ func TestReusedCollectorDoesNotAllocate(t *testing.T) {
 		t.Errorf("got %v allocations", allocations)
 	}
 }
+
+func TestNullHeaderLeavesTheIDToThePrefix(t *testing.T) {
+	for want, header := range map[error][]byte{nil: nil, ErrMalformedHeader: {}} {
+		var headers Headers
+		headers.Add([]byte(ValueHeader), withID(2))
+		headers.Add([]byte(ValueHeader), header)
+		var c Collector
+		c.Reset(false, true)
+		c.Add(0, nil, withID(1), &headers)
+		if !errors.Is(c.Fault.Err, want) || want == nil && c.Uses[0].ID.Number != 1 {
+			t.Errorf("%#v: got %+v", header, c)
+		}
+	}
+}

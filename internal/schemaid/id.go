@@ -8,7 +8,7 @@ import (
 )
 
 // The record headers that can identify the schemas of the key and the value. The last one of a name overrides the ID
-// at the start of the data.
+// at the start of the data, unless its value is null.
 const (
 	KeyHeader   = "__key_schema_id"
 	ValueHeader = "__value_schema_id"
@@ -51,6 +51,9 @@ func FromPrefix(data []byte) (id ID, payload []byte, err error) {
 	if n := prefixNumber(data); n > 0 {
 		return ID{Number: n}, data[numberBytes:], nil
 	}
+	if len(data) >= guidBytes && data[0] == guidMagic {
+		return ID{GUID: [16]byte(data[1:])}, data[guidBytes:], nil
+	}
 	if len(data) > 0 && len(data) < numberBytes && data[0] == numberMagic {
 		return ID{}, nil, ErrTruncated
 	}
@@ -69,9 +72,6 @@ func prefixNumber(data []byte) int32 {
 // FromHeader returns the ID in the value of a KeyHeader or ValueHeader, and the bytes after it, which are Protobuf's
 // message indexes. It fails with ErrMalformedHeader.
 func FromHeader(header []byte) (id ID, indexes []byte, err error) {
-	if len(header) >= guidBytes && header[0] == guidMagic {
-		return ID{GUID: [16]byte(header[1:])}, header[guidBytes:], nil
-	}
 	if id, indexes, err = FromPrefix(header); err != nil {
 		return ID{}, nil, ErrMalformedHeader
 	}

@@ -28,8 +28,8 @@ func TestParsing(t *testing.T) {
 		{"\x00", truncated, malformed},
 		{"tea", missing, malformed},
 		{"", missing, malformed},
-		{testGUID, missing, "30313233-3435-3637-3839-616263646566 "},
-		{testGUID + "rest", missing, "30313233-3435-3637-3839-616263646566 rest"},
+		{testGUID, "30313233-3435-3637-3839-616263646566 ", "30313233-3435-3637-3839-616263646566 "},
+		{testGUID + "rest", "30313233-3435-3637-3839-616263646566 rest", "30313233-3435-3637-3839-616263646566 rest"},
 		{testGUID[:16], missing, malformed},
 		{"\x02" + testGUID[1:], missing, malformed},
 	} {
@@ -51,7 +51,7 @@ func FuzzParse(f *testing.F) {
 		data = append([]byte{}, data...) // not null
 		input, parse, headers := data, FromPrefix, (*Headers)(nil)
 		if hasHeader {
-			input, parse, headers = header, FromHeader, &Headers{Value: {header, true}}
+			input, parse, headers = header, FromHeader, &Headers{Value: append([]byte{}, header...)}
 		}
 		id, rest, err := parse(input)
 		if used := len(input) - len(rest); err == nil &&

@@ -1,5 +1,5 @@
 // Package serde converts records in Confluent's wire format to and from JSON, with schemas from any registry. A key or
-// value either starts with a zero byte and a big-endian schema ID of four bytes, or has its schema in a header.
+// value either starts with the ID or GUID of its schema, or has it in a header.
 //
 // This package may change in any release; see docs/reference/compatibility.md.
 //

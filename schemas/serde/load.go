@@ -1,23 +1,18 @@
 package serde
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/sr"
 
 	"github.com/felixlog/felix/schemas/format"
 )
-
-// Split returns the schema ID or GUID of a key or value, or "" if it has none, and the input for format.Schema.Decode.
-// Together with Fetch, it replaces a Decoder for callers that cannot wait for the registry while they hold a record.
-func Split(data, header []byte) (id string, payload []byte) {
-	named, payload, err := split(data, header)
-	if err != nil {
-		return "", nil
-	}
-	return named.String(), payload
-}
 
 // Unparsed is a schema's text with that of its references. Parsing can take far more memory than fetching, so a server
 // limits the two separately.
@@ -54,6 +49,17 @@ func (u *Unparsed) Parse() (*format.Schema, error) {
 func (u *Unparsed) NewEncoder() (*Encoder, error) {
 	schema, err := u.Parse()
 	return &Encoder{appendPrefix(nil, u.id), schema}, err
+}
+
+// fingerprint identifies the result of Parse in any registry and subject, in which its ID and version may differ.
+func (u *Unparsed) fingerprint(schema *format.Schema) string {
+	const digestBytes = 16
+	_, normal := schema.Canonical()
+	sources := slices.SortedFunc(slices.Values(u.sources), func(a, b format.Source) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Text, b.Text))
+	})
+	digest := sha256.Sum256(fmt.Appendf(nil, "%s %q %q", schema.Type(), normal, sources))
+	return hex.EncodeToString(digest[:digestBytes])
 }
 
 func appendPrefix(dst []byte, id int) []byte {

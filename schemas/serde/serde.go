@@ -2,8 +2,8 @@ package serde
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -34,22 +34,32 @@ const (
 type Decoded struct {
 	ID   string      // the schema's ID or GUID
 	Type format.Type // empty if the schema could not be loaded
-	JSON []byte      // nil if Err is set
-	Err  error
+	// Fingerprint selects the same schema in another registry; see Versions.
+	Fingerprint string
+	Message     string // the full name of a Protobuf message
+	JSON        []byte // nil if Err is set
+	Err         error
 }
 
 // Decoder decodes records and caches their schemas. It is not safe for concurrent use.
 type Decoder struct {
 	client     *sr.Client
-	cache      map[string]cached
+	cache      map[string]cached    // by ID or GUID
+	subjects   map[topicPart]cached // the results of CheckSubject
 	cacheBytes int
 	outage     cached // the latest failure that was not specific to one schema
 }
 
+type topicPart struct {
+	topic string
+	part  Part
+}
+
 type cached struct {
-	schema   *format.Schema
-	err      error
-	loadedAt time.Time
+	schema      *format.Schema
+	fingerprint string
+	err         error
+	loadedAt    time.Time
 }
 
 func (c cached) isValid() bool {
@@ -58,7 +68,7 @@ func (c cached) isValid() bool {
 
 // NewDecoder returns a Decoder that reads schemas with client.
 func NewDecoder(client *sr.Client) *Decoder {
-	return &Decoder{client: client, cache: map[string]cached{}}
+	return &Decoder{client: client, cache: map[string]cached{}, subjects: map[topicPart]cached{}}
 }
 
 // split returns the ID that data or its header names, and the encoded value. Its errors are those of package schemaid.
@@ -73,24 +83,65 @@ func split(data, header []byte) (id schemaid.ID, payload []byte, err error) {
 	return id, slices.Concat(indexes, data), nil
 }
 
-// Decode decodes a key or value. header is the record's last KeyHeader or ValueHeader, or nil. It returns nil if
-// neither names a schema.
-func (d *Decoder) Decode(ctx context.Context, data, header []byte) *Decoded {
-	id, payload := Split(data, header)
-	if id == "" {
+// Decode decodes a key or value of a topic. header is the record's last KeyHeader or ValueHeader, or nil. It returns
+// nil if neither names a schema; see Reference.
+func (d *Decoder) Decode(ctx context.Context, topic string, part Part, data, header []byte) *Decoded {
+	ref, found := Split(part, data, header)
+	if !found {
 		return nil
 	}
-	c := d.lookUp(ctx, id)
-	if c.err != nil {
-		return &Decoded{ID: id, Err: c.err}
+	var subjectErr error
+	if ref.NeedsSubject() {
+		subjectErr = d.checkSubject(ctx, topicPart{topic, part})
 	}
-	out := &Decoded{ID: id, Type: c.schema.Type()}
-	if json, err := c.schema.Decode(payload); err != nil {
-		out.Err = fmt.Errorf("schema %s cannot decode the record: %w", id, err)
-	} else {
-		out.JSON = json
+	status := statusOf(subjectErr)
+	switch {
+	case ref.IsChance(status):
+		return nil
+	case ref.isDoubtful && subjectErr != nil: // a cached schema could decode it, rightly or not
+		return &Decoded{ID: ref.ID, Err: subjectErr}
+	}
+	out := d.decode(ctx, ref)
+	if out.Err != nil && ref.HidesFailure(status) {
+		return nil
 	}
 	return out
+}
+
+func (d *Decoder) decode(ctx context.Context, ref Reference) *Decoded {
+	c := d.lookUp(ctx, ref.ID)
+	if c.err != nil {
+		return &Decoded{ID: ref.ID, Err: c.err}
+	}
+	json, err := c.schema.Decode(ref.Payload)
+	if err != nil {
+		err = fmt.Errorf("schema %s cannot decode the record: %w", ref.ID, err)
+		return &Decoded{ID: ref.ID, Type: c.schema.Type(), Err: err}
+	}
+	return &Decoded{
+		ID: ref.ID, Type: c.schema.Type(), Fingerprint: c.fingerprint, Message: c.schema.MessageOf(ref.Payload), JSON: json,
+	}
+}
+
+func (d *Decoder) checkSubject(ctx context.Context, key topicPart) error {
+	c, checked := d.subjects[key]
+	switch {
+	case checked && c.err == nil, c.isValid():
+		return c.err
+	case d.outage.isValid():
+		return d.outage.err
+	}
+	d.subjects[key] = d.newEntry(CheckSubject(ctx, d.client, key.topic, key.part))
+	return d.subjects[key].err
+}
+
+// newEntry returns the entry for the result of a request, and notes an outage.
+func (d *Decoder) newEntry(err error) cached {
+	c := cached{err: err, loadedAt: time.Now()}
+	if status := statusOf(err); err != nil && (status == 0 || status >= http.StatusInternalServerError) {
+		d.outage = c
+	}
+	return c
 }
 
 func (d *Decoder) lookUp(ctx context.Context, id string) cached {
@@ -101,15 +152,15 @@ func (d *Decoder) lookUp(ctx context.Context, id string) cached {
 		return d.outage
 	}
 	var stored sr.Schema
-	c := cached{err: d.client.Do(ctx, "GET", schemaPath(id), nil, &stored), loadedAt: time.Now()}
-	if e, ok := errors.AsType[*sr.ResponseError](c.err); c.err != nil && (!ok || e.StatusCode >= 500) {
-		d.outage = c
-	}
+	c := d.newEntry(d.client.Do(ctx, http.MethodGet, schemaPath(id), nil, &stored))
 	l := loader{client: d.client, maxBytes: format.MaxBytes}
 	if c.err == nil {
 		var unparsed *Unparsed
 		if unparsed, c.err = l.fetch(ctx, 0, stored); c.err == nil {
 			c.schema, c.err = unparsed.Parse()
+		}
+		if c.err == nil {
+			c.fingerprint = unparsed.fingerprint(c.schema)
 		}
 	}
 	if d.cacheBytes > maxCacheBytes {
@@ -180,6 +231,12 @@ func NewEncoder(ctx context.Context, client *sr.Client, subject string, version 
 	}
 	return unparsed.NewEncoder()
 }
+
+// Type returns the schema's language.
+func (e *Encoder) Type() format.Type { return e.schema.Type() }
+
+// FullMessageName is like format.Schema.FullMessageName.
+func (e *Encoder) FullMessageName(name string) string { return e.schema.FullMessageName(name) }
 
 // Encode is like format.Schema.Encode, but the result starts with the schema's ID.
 func (e *Encoder) Encode(json []byte, message string) ([]byte, error) {

@@ -14,21 +14,22 @@ var framings = []struct{ data, header, id, payload string }{
 	{"\x00\x00\x00\x01\x00v", "", "256", "v"},
 	{"v", "\x00\x00\x00\x00\x07", "7", "v"},
 	{"v", sampleGUID + "\x00", "30313233-3435-3637-3839-616263646566", "\x00v"},
-	{sampleGUID, "", "", ""},
+	{sampleGUID + "v", "", "30313233-3435-3637-3839-616263646566", "v"},
 	{"\x00\x00\x00\x00\x01v", "x", "", ""},
 }
 
 func TestSchemaIsNamedByPrefixOrHeader(t *testing.T) {
 	for _, want := range framings {
-		if id, payload := Split([]byte(want.data), append([]byte(nil), want.header...)); id != want.id || string(payload) != want.payload {
-			t.Errorf("%q: got %q and %q", want, id, payload)
+		got, _ := Split(Value, []byte(want.data), append([]byte(nil), want.header...))
+		if got.ID != want.id || string(got.Payload) != want.payload {
+			t.Errorf("%q: got %q and %q", want, got.ID, got.Payload)
 		}
 	}
 }
 
 func TestTombstoneHasNoSchemaDespiteItsHeader(t *testing.T) {
-	if id, _ := Split(nil, []byte(sampleGUID)); id != "" {
-		t.Errorf("got %q", id)
+	if got, found := Split(Value, nil, []byte(sampleGUID)); found {
+		t.Errorf("got %q", got.ID)
 	}
 }
 
@@ -37,8 +38,8 @@ func FuzzSplit(f *testing.F) {
 		f.Add([]byte(c.data), []byte(c.header))
 	}
 	f.Fuzz(func(t *testing.T, data, header []byte) {
-		if _, payload := Split(data, header); !bytes.HasSuffix(slices.Concat(header, data), payload) {
-			t.Errorf("got the payload %q", payload)
+		if got, _ := Split(Value, data, header); !bytes.HasSuffix(slices.Concat(header, data), got.Payload) {
+			t.Errorf("got the payload %q", got.Payload)
 		}
 	})
 }

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
-	"slices"
 	"strconv"
 	"time"
 
@@ -105,48 +103,56 @@ func (s *Subject) encodeWith(ctx context.Context, schema *loaded, json []byte, m
 	return append(appendPrefix(make([]byte, 0, idPrefixBytes+len(payload)), schema.id), payload...), nil
 }
 
-// Decode converts a value to JSON, and returns the ID of its schema. header is the record's last ValueHeader, or nil.
+// Converted is a decoded value, with the arguments with which Subject.Encode restores it.
+type Converted struct {
+	JSON        []byte
+	ID, Version int
+	Message     string // empty unless the schema is Protobuf
+}
+
+// Decode converts a value to JSON. header is the record's last ValueHeader, or nil.
 // For each page, MaxLookups and MaxWait limit the lookups, and MaxWait also the time for values that fail.
-func (s *Subject) Decode(ctx context.Context, data, header []byte) (json []byte, id int, err error) {
+func (s *Subject) Decode(ctx context.Context, data, header []byte) (Converted, error) {
 	if len(data)+len(header) > MaxPayloadBytes {
-		return nil, 0, fmt.Errorf("the value is %w to decode: the limit is 1 MiB", format.ErrTooLarge)
+		return Converted{}, fmt.Errorf("the value is %w to decode: the limit is 1 MiB", format.ErrTooLarge)
 	}
 	named, payload, err := split(data, header)
 	if err != nil {
-		return nil, 0, fmt.Errorf("the value %w", err)
+		return Converted{}, fmt.Errorf("the value %w", err)
 	}
 	key := s.key()
 	key.id = named.String()
 	switch {
 	case s.failedIDs[key.id] != nil:
-		return nil, 0, s.failedIDs[key.id]
+		return Converted{}, s.failedIDs[key.id]
 	case s.decodesErr != nil:
-		return nil, 0, s.decodesErr
+		return Converted{}, s.decodesErr
 	}
 	schema, err := s.lookUp(ctx, key)
 	if errors.Is(err, ErrPageFull) {
-		return nil, 0, err // the next page looks the ID up
+		return Converted{}, err // the next page looks the ID up
 	}
 	if err != nil {
 		if s.failedIDs == nil {
 			s.failedIDs = map[string]error{}
 		}
 		s.failedIDs[key.id] = err
-		return nil, 0, err
+		return Converted{}, err
 	}
 	if err := s.acquireConversion(ctx); err != nil {
 		s.decodesErr = err // every further value would wait as long
-		return nil, 0, err
+		return Converted{}, err
 	}
 	defer s.Cache.slots.conversions.Release(&s.slot)
 	start := time.Now()
-	if json, err = schema.decoder.DecodeLimited(payload); err != nil {
+	json, err := schema.decoder.DecodeLimited(payload)
+	if err != nil {
 		if s.failureTime += time.Since(start); s.failureTime > MaxWait {
 			s.decodesErr = errTooManyErrors
 		}
-		return nil, 0, fmt.Errorf("schema %d cannot decode the value: %w", schema.id, err)
+		return Converted{}, fmt.Errorf("schema %d cannot decode the value: %w", schema.id, err)
 	}
-	return json, schema.id, nil
+	return Converted{JSON: json, ID: schema.id, Version: schema.version, Message: schema.decoder.MessageOf(payload)}, nil
 }
 
 // NextPage renews the limits of Decode. It keeps an outage, for which every page would wait again.
@@ -268,7 +274,7 @@ func fetchFromSubject(ctx context.Context, client *sr.Client, key cacheKey) (sto
 		if key.version != Latest {
 			version = strconv.Itoa(key.version)
 		}
-		path := "/subjects/" + url.PathEscape(key.subject) + "/versions/" + version
+		path := subjectPath(key.subject) + "/versions/" + version
 		err := client.Do(ctx, http.MethodGet, path, nil, &stored)
 		if statusOf(err) == http.StatusNotFound {
 			err = fmt.Errorf("%w: the subject %s has no version %q: register it", ErrUnknownSchema, key.subject, version)
@@ -276,13 +282,18 @@ func fetchFromSubject(ctx context.Context, client *sr.Client, key cacheKey) (sto
 		return stored, err
 	}
 	err := client.Do(ctx, http.MethodGet, schemaPath(key.id), nil, &stored)
-	subjects := []string{stored.Subject}
 	if err == nil && stored.Subject != key.subject { // the response names only one of the schema's subjects
-		path := schemaPath(strconv.Itoa(stored.ID)) + "/subjects"
-		err = client.Do(sr.WithParams(ctx, sr.ShowDeleted), http.MethodGet, path, nil, &subjects)
+		var uses []sr.SubjectVersion
+		path := schemaPath(strconv.Itoa(stored.ID)) + "/versions"
+		err = client.Do(sr.WithParams(ctx, sr.ShowDeleted), http.MethodGet, path, nil, &uses)
+		for _, use := range uses {
+			if use.Subject == key.subject {
+				stored.Subject, stored.Version = use.Subject, use.Version
+			}
+		}
 	}
 	// The user may read the subject, so a denial shows that the schema belongs only to others.
-	isForeign := statusOf(err) == http.StatusForbidden || err == nil && !slices.Contains(subjects, key.subject)
+	isForeign := statusOf(err) == http.StatusForbidden || err == nil && stored.Subject != key.subject
 	if isForeign || statusOf(err) == http.StatusNotFound {
 		err = fmt.Errorf("%w: the subject %s has no schema %s", ErrUnknownSchema, key.subject, key.id)
 	}

@@ -241,7 +241,7 @@ func TestOneRequestWaitsForABusyNodeOnlyOnce(t *testing.T) {
 		for _, pool := range []*budget.Pool{slots.Loads, slots.Parsers, slots.conversions} {
 			release, s, start := occupy(pool), f.subject(), time.Now()
 			for id := range 10 {
-				if _, _, err := s.Decode(t.Context(), valueOf(id+1), nil); !errors.Is(err, ErrUnavailable) {
+				if _, err := s.Decode(t.Context(), valueOf(id+1), nil); !errors.Is(err, ErrUnavailable) {
 					t.Errorf("got %v", err)
 				}
 			}
@@ -251,7 +251,7 @@ func TestOneRequestWaitsForABusyNodeOnlyOnce(t *testing.T) {
 			f.expectEncode(ErrUnavailable, MaxWait)
 			other := f.subject()
 			other.Owner.Tenant = "b"
-			_, _, err := other.Decode(t.Context(), valueOf(1), nil)
+			_, err := other.Decode(t.Context(), valueOf(1), nil)
 			testutil.Must(t, err)
 			release()
 			f.cache = NewCache(slots)
@@ -265,7 +265,7 @@ func TestOneRequestWaitsForABusyNodeOnlyOnce(t *testing.T) {
 func TestLookupsOfOneRequestAreLimited(t *testing.T) {
 	for delay, want := range map[time.Duration]int32{0: MaxLookups, time.Second: 3} {
 		testSubject(t, func(t *testing.T, f *fixture) {
-			_, _, err := f.subject().Decode(t.Context(), valueOf(1), nil)
+			_, err := f.subject().Decode(t.Context(), valueOf(1), nil)
 			testutil.Must(t, err)
 			time.Sleep(CacheTTL)
 			f.requests.Store(0)
@@ -275,17 +275,17 @@ func TestLookupsOfOneRequestAreLimited(t *testing.T) {
 			}
 			s := f.subject()
 			for i := range 1000 {
-				if _, _, err = s.Decode(t.Context(), valueOf(2+i/2), nil); i == 4*int(want)/3 && !errors.Is(err, ErrUnknownSchema) {
+				if _, err = s.Decode(t.Context(), valueOf(2+i/2), nil); i == 4*int(want)/3 && !errors.Is(err, ErrUnknownSchema) {
 					t.Errorf("a repeated ID was looked up again: %v", err)
 				}
 			}
 			if f.requests.Load() != want || !errors.Is(err, errTooManySchemas) {
 				t.Errorf("got %d requests and %v", f.requests.Load(), err)
 			}
-			_, _, err = s.Decode(t.Context(), valueOf(1), nil)
+			_, err = s.Decode(t.Context(), valueOf(1), nil)
 			testutil.Must(t, err)
 			s.NextPage()
-			if _, _, err = s.Decode(t.Context(), valueOf(501), nil); !errors.Is(err, ErrUnknownSchema) {
+			if _, err = s.Decode(t.Context(), valueOf(501), nil); !errors.Is(err, ErrUnknownSchema) {
 				t.Errorf("on the next page: got %v", err)
 			}
 		})
@@ -297,14 +297,14 @@ func TestDecodingStopsAfterTooMuchTimeForFailures(t *testing.T) {
 		for spent, want := range map[time.Duration]error{0: nil, MaxWait + 1: errTooManyErrors} {
 			s := f.subject()
 			s.failureTime = spent // fake time does not pass during a computation
-			if _, _, err := s.Decode(t.Context(), appendPrefix(nil, 1), nil); err == nil {
+			if _, err := s.Decode(t.Context(), appendPrefix(nil, 1), nil); err == nil {
 				t.Error("a truncated value was decoded")
 			}
-			if _, _, err := s.Decode(t.Context(), valueOf(1), nil); !errors.Is(err, want) {
+			if _, err := s.Decode(t.Context(), valueOf(1), nil); !errors.Is(err, want) {
 				t.Errorf("got %v, want %v", err, want)
 			}
 			s.NextPage()
-			_, _, err := s.Decode(t.Context(), valueOf(1), nil)
+			_, err := s.Decode(t.Context(), valueOf(1), nil)
 			testutil.Must(t, err)
 		}
 	})
@@ -319,8 +319,8 @@ func TestOnlyTheSubjectsSchemasDecode(t *testing.T) {
 		text      string
 	}{
 		{[]any{own}, nil, ""},
-		{[]any{other, `["other","s"]`}, nil, ""},
-		{[]any{other, `["other"]`}, ErrUnknownSchema, "s has no schema 1"},
+		{[]any{other, `[{"subject":"other"},{"subject":"s"}]`}, nil, ""},
+		{[]any{other, `[{"subject":"other"}]`}, ErrUnknownSchema, "s has no schema 1"},
 		{[]any{403}, ErrUnknownSchema, "s has no schema 1"},
 		{[]any{404}, ErrUnknownSchema, "s has no schema 1"},
 		{[]any{503}, ErrUnavailable, ""},
@@ -336,7 +336,7 @@ func TestOnlyTheSubjectsSchemasDecode(t *testing.T) {
 				}
 				_, _ = fmt.Fprint(w, response)
 			}
-			_, _, err := f.subject().Decode(t.Context(), valueOf(1), nil)
+			_, err := f.subject().Decode(t.Context(), valueOf(1), nil)
 			if !errors.Is(err, tc.want) || !strings.Contains(fmt.Sprint(err), tc.text) {
 				t.Errorf("%v: got %v, want %v", tc.responses, err, tc.want)
 			}
@@ -348,7 +348,7 @@ func TestCachedSchemasDoNotCountAsLookups(t *testing.T) {
 	testSubject(t, func(t *testing.T, f *fixture) {
 		s := f.subject()
 		for _, id := range append(slices.Repeat([]int{1}, MaxLookups), 2) {
-			_, _, err := s.Decode(t.Context(), valueOf(id), nil)
+			_, err := s.Decode(t.Context(), valueOf(id), nil)
 			testutil.Must(t, err)
 		}
 	})
@@ -376,9 +376,9 @@ func TestLargeSchemasAndValuesAreRejected(t *testing.T) {
 	testSubject(t, func(t *testing.T, f *fixture) {
 		f.schema, f.more = `{}`, `,"schemaType":"JSON"`
 		value := append(appendPrefix(nil, 1), fmt.Sprintf("%*d", 1000, 1)+strings.Repeat(" ", MaxPayloadBytes-1000-idPrefixBytes)...)
-		_, _, err := f.subject().Decode(t.Context(), value, nil)
+		_, err := f.subject().Decode(t.Context(), value, nil)
 		testutil.Must(t, err)
-		if _, _, err := f.subject().Decode(t.Context(), append(value, ' '), nil); !errors.Is(err, format.ErrTooLarge) {
+		if _, err := f.subject().Decode(t.Context(), append(value, ' '), nil); !errors.Is(err, format.ErrTooLarge) {
 			t.Errorf("got %v", err)
 		}
 	})
@@ -387,7 +387,7 @@ func TestLargeSchemasAndValuesAreRejected(t *testing.T) {
 func TestUnparsableSchemaIsNamed(t *testing.T) {
 	testSubject(t, func(t *testing.T, f *fixture) {
 		f.schema = "{"
-		if _, _, err := f.subject().Decode(t.Context(), valueOf(1), nil); !strings.Contains(fmt.Sprint(err), "schema 1 cannot be parsed") {
+		if _, err := f.subject().Decode(t.Context(), valueOf(1), nil); !strings.Contains(fmt.Sprint(err), "schema 1 cannot be parsed") {
 			t.Errorf("got %v", err)
 		}
 	})

@@ -38,7 +38,7 @@ func TestRecordsAreDecodedWithReadableSchemas(t *testing.T) {
 	const path = "/streams/default/orders"
 	for _, start := range []string{"?start=newest", "?start=oldest"} {
 		p := b.get(path+start).want(http.StatusOK, `{"cents":42}`, `{"sku":`, "JSON</span> 77",
-			`/schemas/ids/1">Avro schema 1`, "Schema 99 not found", "Schema 1 cannot decode").without("<i>")
+			`/schemas/ids/1">Avro schema 1`, "message <code>Item</code>", "Schema 99 not found", "Schema 1 cannot decode").without("<i>")
 		if got := fmt.Sprint(slices.Sorted(slices.Values(p.recordIDs()))); got != "[0:0 0:1 0:2 0:3 0:4]" {
 			t.Errorf("%s: got the records %s", start, got)
 		}

@@ -155,3 +155,71 @@ func TestProduceJSONNeverStoresDecodedValues(t *testing.T) {
 		t.Errorf("got %q, want twice %q", got, stored)
 	}
 }
+
+func TestImportKeepsTheVersionAndMessageOfEachRecord(t *testing.T) {
+	const (
+		first  = `syntax="proto3"; package shop; message Paid {int32 cents=1;} message Refunded {int32 cents=1;}`
+		second = first + ` message Lost {int32 cents=1;}`
+	)
+	config := newServer(t).configFlag()
+	run := runner(t, config)
+	v1, v2 := schemaFile(t, "s.proto", first), schemaFile(t, "s.proto", second)
+	for _, line := range []string{
+		"schema register source " + v1, "schema register source " + v2,
+		// The same schemas have other version numbers here, and one is deleted.
+		"schema compatibility --set none", "schema register copy " + v2, "schema register copy " + v1,
+		"schema rm copy --version 1 -y", "schema register newest " + v2,
+		`produce source {"cents":1} --schema source --schema-version 1 --schema-message Refunded`,
+		`produce source {"cents":2} -k {"cents":3} --schema source --key-schema source --key-schema-message Lost`,
+		"schema register source-value " + v1, // the records have eight bytes, like a number
+	} {
+		run(cli.ExitOK, line)
+	}
+	export := run(cli.ExitOK, "consume source -e -o json", `"message":"shop.Refunded"`, `"message":"shop.Lost"`).out
+	produce := func(status int, input, subject string, flags []string, want ...string) {
+		t.Helper()
+		args := []string{"produce", subject, "--format=json", "--schema", subject, "--key-schema", subject, config}
+		expectRun(t, status, input, append(args, flags...), want...)
+	}
+	produce(cli.ExitOK, export, "copy", nil)
+	const stored = " -e --no-decode --format %k%s"
+	if got, want := run(cli.ExitOK, "consume copy"+stored).out, run(cli.ExitOK, "consume source"+stored).out; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+
+	produce(cli.ExitUsage, export, "newest", nil, "line 1", "no version of newest equals", "--schema-version")
+	produce(cli.ExitOK, export, "newest", []string{"--schema-version=-1"})
+	produce(cli.ExitUsage, export, "copy", []string{"--schema-message=Paid"}, "the record is a shop.Refunded")
+	const unnamed = `{"value":"{}","value_schema":{"id":"1","type":"PROTOBUF"}}`
+	produce(cli.ExitUsage, unnamed, "copy", nil, "does not name its Protobuf message")
+	produce(cli.ExitOK, unnamed, "copy", []string{"--schema-message=Paid"})
+	produce(cli.ExitUsage, export, "copy", []string{"-H", "__value_schema_id=x"}, "either --schema or the header")
+}
+
+func TestDataThatOnlyResemblesASchemaIDIsPrintedAsStored(t *testing.T) {
+	config := newServer(t).configFlag()
+	run := runner(t, config)
+	long := schemaFile(t, "s.avsc", `"long"`)
+	run(cli.ExitOK, "schema register other-value "+long)
+	// The value is the number 25,198,593, and the key could start with a GUID.
+	const record = `{"key":"\u0001 a binary key of some length","value_base64":"AAAAAAGAgAE="}`
+	expectRun(t, cli.ExitOK, record, []string{"produce", "counts", "--format=json", config})
+	readers := []string{"consume counts -e -o json", "queue jobs counts q -o json"}
+	for _, line := range readers {
+		if out := run(cli.ExitOK, line, "AAAAAAGAgAE=").out; strings.Contains(out, "_schema") {
+			t.Errorf("%s: got %s", line, out)
+		}
+	}
+	run(cli.ExitOK, "schema register counts-value "+long)
+	for _, line := range readers {
+		run(cli.ExitOK, line, `"8192"`)
+	}
+}
+
+func TestSchemaFileMustBeUTF8(t *testing.T) {
+	run := runner(t, newServer(t).configFlag())
+	for _, command := range []string{"register", "check"} {
+		run(cli.ExitUsage, "schema "+command+" s "+schemaFile(t, "s.json", "{\n\"const\":\"Malm\xf6\"}"), "line 2", "UTF-8")
+	}
+	run(cli.ExitOK, "schema register s "+schemaFile(t, "s.json", `{"const":"Malmö"}`))
+}

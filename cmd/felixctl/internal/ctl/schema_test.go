@@ -228,7 +228,7 @@ func TestRecordsWithSchemas(t *testing.T) {
 	run(cli.ExitNotFound, "schema rm a --version 0 --yes")
 	run(cli.ExitOK, "topic create t --partitions 1")
 	run(cli.ExitOK, "produce t plain")
-	run(cli.ExitOK, `produce t {"n":7} --schema a --key "k" --key-schema j`)
+	run(cli.ExitOK, `produce t {"n":7} --schema a --key "key" --key-schema j`)
 	run(cli.ExitOK, `produce t {"b":8} --schema p --schema-message B --schema-version 1`)
 	run(cli.ExitOK, "produce t \x00\x00\x00\x00\x63? --count 2")
 	run(cli.ExitUsage, `produce t {"n":"x"} --schema a`, "cannot encode")
@@ -239,8 +239,8 @@ func TestRecordsWithSchemas(t *testing.T) {
 			t.Errorf("%s: got %q, want one warning", line, got.err)
 		}
 	}
-	run(cli.ExitOK, `consume t -e --key "k" --grep "n":7`, "1 of 5")
-	run(cli.ExitOK, "consume t -e --json", `"key_schema":{"id":"2","type":"JSON"}`, `"error":"Schema 99 not found"`)
+	run(cli.ExitOK, `consume t -e --key "key" --grep "n":7`, "1 of 5")
+	run(cli.ExitOK, "consume t -e --json", `"key_schema":{"id":"2","type":"JSON",`, `"error":"Schema 99 not found"`)
 	unused := " --schema-registry " + s.registryProxy(t, func(r *http.Request) int {
 		t.Errorf("unexpected request for %s", r.URL)
 		return 0

@@ -115,6 +115,7 @@ dead or finished. The table shortens keys and values; -o json has them whole.`,
 		case len(named) > 0 && (state != "" || cmd.Flags().Changed("limit")):
 			return cli.UsageErrorf("pass either jobs as PARTITION:OFFSET, or --state and --limit")
 		}
+		l.decoder.Topic = q.stream.String()
 		if err := l.decoder.Open(a.App, cmd, !a.WantsJSON()); err != nil {
 			return err
 		}

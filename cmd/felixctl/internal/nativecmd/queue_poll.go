@@ -32,6 +32,7 @@ so that a late ack cannot finish another.`,
 		if o.MaxJobs < 1 || o.Visibility < 0 {
 			return cli.UsageErrorf("--count and --visibility must be positive")
 		}
+		decoder.Topic = q.stream.String()
 		if err := decoder.Open(a.App, cmd, !a.WantsJSON()); err != nil {
 			return err
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
 	"github.com/felixlog/felix/internal/logpos"
 	"github.com/felixlog/felix/internal/units"
+	"github.com/felixlog/felix/schemas/serde"
 )
 
 const (
@@ -53,7 +54,7 @@ permission to publish.`,
 	fl.StringVar(&f.Cron, "cron", "", "`expression` with the fields minute, hour, day of month, month and day of week")
 	fl.StringVar(&f.TimeZone, "time-zone", "", "IANA `name` of the zone for --cron, such as Europe/Berlin (default UTC)")
 	fl.StringArrayVarP(&f.headers, "header", "H", nil, "add a `name=value` header to every tick (repeatable)")
-	f.schema.Register(fl, "schema", "value")
+	f.schema.Register(fl, "schema", serde.Value)
 	set := a.openSchedules(func(ctx context.Context, t scheduleTarget, _ []string) error {
 		s, err := t.SetSchedule(ctx, t.stream, f.Schedule)
 		if e, ok := errors.AsType[*client.Error](err); ok && !errors.Is(err, client.ErrOutcomeUnknown) {
@@ -134,11 +135,13 @@ func (f *scheduleFlags) parseRecord(args []string, in io.Reader) error {
 }
 
 func (f *scheduleFlags) encodeValue(a *cli.App, cmd *cobra.Command) (err error) {
+	defer f.schema.Close()
+	headers := newRecord(nil, nil, f.Headers).Headers
 	// Longer input may have been cut off, and the rest must not be encoded as if it were whole.
-	if err := f.schema.Load(cmd.Context(), a, cmd); err != nil || len(f.Value) > maxScheduleValueBytes {
+	if err := f.schema.Load(a, cmd, headers); err != nil || len(f.Value) > maxScheduleValueBytes {
 		return err
 	}
-	f.Value, err = f.schema.Encode(f.Value)
+	f.Value, err = f.schema.Encode(f.Value, nil)
 	return err
 }
 

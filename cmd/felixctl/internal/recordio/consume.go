@@ -235,6 +235,7 @@ func (a *Commands) consume(cmd *cobra.Command, f *Printer, topic string) (err er
 	ctx := cmd.Context()
 	var r Reader
 	t, err := a.open(cmd, topic, func(p Protocol, t Target) (err error) {
+		f.decoder.Topic = t.Name.String()
 		r, err = p.NewReader(ctx, t, f)
 		return err
 	})

@@ -14,6 +14,7 @@ import (
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/textfile"
 	"github.com/felixlog/felix/internal/units"
+	"github.com/felixlog/felix/schemas/serde"
 )
 
 // MaxKafkaRecordBytes is Kafka's default maximum request size. It limits the input read for one record.
@@ -55,8 +56,8 @@ func (f *inputFlags) register(fl *pflag.FlagSet) {
 	fl.StringVar(&f.format, "format", "raw", "format of each line: raw (the value), or json as consume prints it")
 	fl.BoolVar(&f.whole, "whole", false, "send the entire input, byte for byte, as one record")
 	fl.BoolVar(&f.null, "null", false, "write a null value (a tombstone in a compacted topic); requires --key")
-	f.valueSchema.Register(fl, "schema", "value")
-	f.keySchema.Register(fl, "key-schema", "key")
+	f.valueSchema.Register(fl, "schema", serde.Value)
+	f.keySchema.Register(fl, "key-schema", serde.Key)
 }
 
 func (f *inputFlags) isJSON() bool { return f.format == cli.OutputJSON }
@@ -204,7 +205,8 @@ func (f *inputFlags) isBlank(line []byte) bool {
 }
 
 // parseRecord returns the record for one line, message or file. The record does not refer to text.
-func (f *inputFlags) parseRecord(text []byte) (r *kgo.Record, err error) {
+func (f *inputFlags) parseRecord(text []byte) (_ *kgo.Record, err error) {
+	var r *Record
 	if f.isJSON() {
 		r, err = parseRecordJSON(text, f.keySchema.subject != "", f.valueSchema.subject != "")
 	} else {
@@ -213,17 +215,17 @@ func (f *inputFlags) parseRecord(text []byte) (r *kgo.Record, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.Key, err = f.keySchema.Encode(r.Key); err != nil {
+	if r.Key, err = f.keySchema.Encode(r.Key, r.keySchema); err != nil {
 		return nil, err
 	}
-	if r.Value, err = f.valueSchema.Encode(r.Value); err != nil {
+	if r.Value, err = f.valueSchema.Encode(r.Value, r.valueSchema); err != nil {
 		return nil, err
 	}
-	return r, nil
+	return &r.Record, nil
 }
 
-func (f *inputFlags) parseRaw(text []byte) (*kgo.Record, error) {
-	r := &kgo.Record{Partition: -1}
+func (f *inputFlags) parseRaw(text []byte) (*Record, error) {
+	r := &Record{Record: kgo.Record{Partition: -1}}
 	if !f.null {
 		r.Value = append([]byte{}, text...)
 	}

@@ -75,7 +75,7 @@ func (t textInput) or(name string, decoded []byte) ([]byte, error) {
 
 // parseRecordJSON is the inverse of appendJSON. encodesKey and encodesValue are set if the caller will encode that
 // field with a schema.
-func parseRecordJSON(line []byte, encodesKey, encodesValue bool) (*kgo.Record, error) {
+func parseRecordJSON(line []byte, encodesKey, encodesValue bool) (*Record, error) {
 	var in recordInput
 	// A misspelled field would otherwise be lost without an error.
 	if err := json.Unmarshal(line, &in, json.RejectUnknownMembers(true)); err != nil {
@@ -92,7 +92,7 @@ func parseRecordJSON(line []byte, encodesKey, encodesValue bool) (*kgo.Record, e
 	r.Headers = slices.DeleteFunc(r.Headers, func(h kgo.RecordHeader) bool {
 		return encodesKey && h.Key == serde.KeyHeader || encodesValue && h.Key == serde.ValueHeader
 	})
-	return r, nil
+	return &Record{Record: *r, keySchema: in.KeySchema, valueSchema: in.ValueSchema}, nil
 }
 
 // describeJSONError returns the message of err without the names of Go types.

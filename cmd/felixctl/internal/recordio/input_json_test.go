@@ -80,7 +80,7 @@ func FuzzParseRecordJSON(f *testing.F) {
 			return
 		}
 		r.Partition = max(r.Partition, 0)
-		printed := appendJSON(nil, &Record{Record: *r})
+		printed := appendJSON(nil, r)
 		again, err := parseRecordJSON(printed, false, false)
 		if err != nil {
 			t.Fatalf("%s: %v", printed, err)

@@ -159,7 +159,8 @@ func (a *Commands) produce(cmd *cobra.Command, f *ProduceFlags, args []string) (
 		return err
 	}
 	for _, e := range []*FieldEncoder{&f.input.keySchema, &f.input.valueSchema} {
-		if err := e.Load(cmd.Context(), a.App, cmd); err != nil {
+		defer e.Close()
+		if err := e.Load(a.App, cmd, w.headers); err != nil {
 			return err
 		}
 	}
