@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -51,6 +52,15 @@ func (i *Identity) Current() (*Identity, error) {
 		return i, nil
 	}
 	return i.Session.Current()
+}
+
+// CurrentAt is like Current for a request that must not outlive its token. Its error is for the client.
+func (i *Identity) CurrentAt(now time.Time) (*Identity, error) {
+	current, err := i.Current()
+	if err != nil || !current.Expires.IsZero() && now.After(current.Expires) {
+		return nil, errcode.New(errcode.AuthenticationFailed, "the credential has expired or was revoked")
+	}
+	return current, nil
 }
 
 // earlierLoginSeconds is the default length of a login in release 0.3.0, whose tokens do not have its end.

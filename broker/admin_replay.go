@@ -75,6 +75,8 @@ func (a *Admin) replay(ctx context.Context, caller *Caller, cmd metadata.Command
 		return nil, a.ThrottleNode(ctx, caller, c, false)
 	case metadata.SetGroupConfig:
 		return nil, a.AlterGroupConfig(ctx, caller, c, false)
+	case metadata.ChangeSQSQueue:
+		return nil, a.ChangeSQSQueue(ctx, caller, c)
 	default:
 		return nil, errNotAClientCommand
 	}

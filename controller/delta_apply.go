@@ -112,7 +112,7 @@ func (a *deltaApplier) put(d *metadatapb.Delta) {
 		a.b.PutTenant(metadata.Tenant{
 			Name: t.Name, DisplayName: t.DisplayName, Incarnation: t.Incarnation, Bootstrapped: t.Bootstrapped,
 			Keys: convert(t.Keys, a.key), AdminCreated: t.AdminCreated, Issuers: convert(t.Issuers, decodeIssuer),
-			Quota: decodeLimits(t.Quota),
+			Quota: decodeLimits(t.Quota), KeyPairSeed: t.KeyPairSeed,
 		})
 	}
 	for _, n := range d.Namespaces {

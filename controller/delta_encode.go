@@ -114,6 +114,7 @@ func encodeTenant(t *metadata.Tenant) *metadatapb.Tenant {
 	return &metadatapb.Tenant{
 		Name: t.Name, DisplayName: t.DisplayName, Incarnation: t.Incarnation, Bootstrapped: t.Bootstrapped,
 		AdminCreated: t.AdminCreated, Issuers: convert(t.Issuers, encodeIssuer), Quota: encodeLimits(t.Quota),
+		KeyPairSeed: t.KeyPairSeed,
 		Keys: convert(t.Keys, func(k metadata.SigningKey) *metadatapb.SigningKey {
 			if k.Seed == nil {
 				return &metadatapb.SigningKey{Id: k.ID, Public: k.Public, State: uint32(k.State)}

@@ -83,6 +83,7 @@ func (f *feedServer) next(ctx context.Context, base *metadata.Image, version uin
 	d.ImageVersion = version
 	d.Logins, d.RemovedLogins = loginsForBrokers(d.Logins), loginsForBrokers(d.RemovedLogins)
 	for _, t := range d.Tenants {
+		t.KeyPairSeed = nil
 		for i, k := range t.Keys {
 			k.Seed, k.Public = nil, m.Tenant(t.Name).Keys[i].Public
 		}

@@ -2,6 +2,7 @@ package controller
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/ed25519"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -69,6 +70,19 @@ func retireSigningKey(b *metadata.Builder, c metadata.RetireSigningKey) error {
 			"key %s is the current signing key of tenant %s: activate another key first", c.ID, t.Name)
 	}
 	b.PutTenant(t.WithoutKey(c.ID))
+	return nil
+}
+
+func enableKeyPairs(b *metadata.Builder, c metadata.EnableKeyPairs) error {
+	t, err := findTenant(b.Current(), c.Tenant)
+	if err := cmp.Or(err, metadata.RequireSQS(b.Current()), checkNewKey(c.Key)); err != nil {
+		return err
+	}
+	if t.KeyPairSeed == nil { // another seed would revoke every key pair
+		next := *t
+		next.KeyPairSeed = c.Key.Seed
+		b.PutTenant(next)
+	}
 	return nil
 }
 

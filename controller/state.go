@@ -93,6 +93,10 @@ func (s *state) execute(
 		res = applyAllocateProducerIDs(b, c)
 	case metadata.SetGroupConfig:
 		res.Err = setGroupConfig(b, c)
+	case metadata.ChangeSQSQueue:
+		if res.Err = s.changeSQSQueue(b, &c); res.Err != nil {
+			b = metadata.NewBuilder(s.image)
+		}
 	case metadata.SetQuota:
 		res.Err = setQuota(b, c)
 	case metadata.SetClientQuotas:
@@ -163,6 +167,8 @@ func (s *state) executeAccess(b *metadata.Builder, position uint64, cmd metadata
 		res.Err = activateSigningKey(b, c)
 	case metadata.RetireSigningKey:
 		res.Err = retireSigningKey(b, c)
+	case metadata.EnableKeyPairs:
+		res.Err = enableKeyPairs(b, c)
 	case metadata.PutPolicy:
 		res = putPolicies(b, c.Policy)
 	case metadata.DeletePolicy:

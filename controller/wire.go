@@ -49,6 +49,7 @@ type forwardable struct {
 	AlterPartitions         *metadata.AlterPartitions
 	CancelPromotion         *metadata.CancelPromotion
 	ChangeACLs              *metadata.ChangeACLs
+	ChangeSQSQueue          *metadata.ChangeSQSQueue
 	ClaimTierStore          *metadata.ClaimTierStore
 	CreateLogin             *metadata.CreateLogin
 	CreateNamespace         *metadata.CreateNamespace
@@ -68,6 +69,7 @@ type forwardable struct {
 	DeleteTopics            *metadata.DeleteTopics
 	DeleteUser              *metadata.DeleteUser
 	DrainNode               *metadata.DrainNode
+	EnableKeyPairs          *metadata.EnableKeyPairs
 	EndPromotion            *metadata.EndPromotion
 	EndSchemaImport         *metadata.EndSchemaImport
 	FinalizeFeature         *metadata.FinalizeFeature

@@ -28,8 +28,6 @@ const (
 	maxControlBytes = 128 << 10
 	// copies is the most copies of a request's or a response's data that exist at a time.
 	copies = 4
-	// memoryWait limits the wait for the memory of a response.
-	memoryWait = 10 * time.Second
 
 	maxWait = 30 * time.Second
 	// maxDuration limits delays and lifetimes, which thus fit a time.Duration.
@@ -61,9 +59,9 @@ func (c *call) setClient(client *auth.Identity) {
 
 // Identity implements service.Client.
 func (c *call) Identity() (*auth.Identity, metadata.ClientCredential, error) {
-	current, err := c.client.Current()
-	if err != nil || !current.Expires.IsZero() && c.s.opts.TokenNow().After(current.Expires) {
-		return nil, c.credential, errcode.New(errcode.AuthenticationFailed, "the credential has expired or was revoked")
+	current, err := c.client.CurrentAt(c.s.opts.TokenNow())
+	if err != nil {
+		return nil, c.credential, err
 	}
 	if current != c.client {
 		c.setClient(current)
@@ -183,15 +181,7 @@ func (c *call) Reserve(bytes int) error {
 
 // reserveMore adds to the request's memory.
 func (c *call) reserveMore(bytes int64) error {
-	if c.s.memory.TryAcquire(&c.memory, bytes) {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(c.ctx, memoryWait)
-	defer cancel()
-	if c.s.memory.Acquire(ctx, &c.memory, bytes) != nil {
-		return errcode.Newf(errcode.Overloaded, "%w", httpserver.ErrNoMemory)
-	}
-	return nil
+	return httpserver.Reserve(c.ctx, c.s.memory, &c.memory, bytes)
 }
 
 // chargeQuota adds bytes to the client's Kafka quota. It fails if that is exceeded, so call it with 0 first.

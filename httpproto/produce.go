@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
-	"math/rand/v2"
 	"mime"
 	"net/http"
 	"slices"
@@ -104,7 +103,7 @@ func produceOne(c *call) (response, error) {
 	case r.key == nil && r.id != "":
 		r.place(t, broker.PlaceByID(r.id))
 	case r.key == nil:
-		r.partition = c.anyPartition(t)
+		r.partition = c.s.opts.Router.AnyPartition(t)
 	default:
 		r.place(t, broker.PlaceByKey(t, r.key))
 	}
@@ -213,19 +212,6 @@ func (c *call) recordInQuery() (*newRecord, error) {
 		r.headers = append(r.headers, deliveryHeader(c.s.opts.ClusterNow().UnixMilli()+delay))
 	}
 	return r, cmp.Or(partitionErr, delayErr)
-}
-
-// anyPartition returns a random partition that has a leader.
-func (c *call) anyPartition(t *metadata.Topic) int32 {
-	image, first := c.s.opts.Broker.Image(), rand.N(len(t.Partitions))
-	for i := range t.Partitions {
-		p := (first + i) % len(t.Partitions)
-		if node, _ := image.Node(t.Partitions[p].Leader); node.Available() &&
-			image.Offline(t, &t.Partitions[p]) == metadata.Online {
-			return int32(p)
-		}
-	}
-	return int32(first)
 }
 
 // publish stores the records and sets their outcomes. Those of one partition keep their order. After an error, it has
@@ -528,7 +514,7 @@ func (c *call) publishBatch(
 	if err != nil {
 		return err
 	}
-	keyless := c.anyPartition(t)
+	keyless := c.s.opts.Router.AnyPartition(t)
 	for _, r := range records {
 		switch {
 		case r.partition >= 0:

@@ -61,7 +61,7 @@ type queueDepth struct {
 
 func depthOf(n service.Counts) queueDepth {
 	d := queueDepth{
-		Ready: max(n.Due()-int64(n.InFlight), 0), Waiting: n.Waiting, Blocked: n.Blocked, Claimed: n.InFlight,
+		Ready: n.Claimable(), Waiting: n.Waiting, Blocked: n.Blocked, Claimed: n.InFlight,
 		Dead: n.DeadLetters,
 	}
 	if !n.Exists {

@@ -108,6 +108,9 @@ func (s *Server) Serve() (stop func()) {
 	}
 }
 
+// Shared returns the memory and the waits of requests, for the other API on the same listener.
+func (s *Server) Shared() (*budget.Pool, *route.Waits) { return s.memory, s.waits }
+
 // EndWaits makes the requests of this node respond without waiting for records, now and later. Call it before shutting
 // the listener down. It can be repeated.
 func (s *Server) EndWaits() { s.waits.Close() }

@@ -178,7 +178,7 @@ type Guarded struct {
 }
 
 // ClientCredential is what a Kafka client authenticated with. A controller uses it to authenticate the client again. It
-// has at most one of Token, ClientKey, StaticPassword and Certificates, and none for an anonymous client.
+// has at most one of Token, ClientKey, StaticPassword, Certificates and Signature, and none for an anonymous client.
 // See docs/design/rpc.md.
 type ClientCredential struct {
 	Address string // the client's IP address
@@ -188,6 +188,7 @@ type ClientCredential struct {
 	User, ClientKey string
 	StaticPassword  string // of the tenant, from the configuration
 	Certificates    string // the client's chain, as concatenated DER
+	Signature       string // a string that User has signed with its key pair, and the signature
 }
 
 // String keeps the secrets out of formatted output.

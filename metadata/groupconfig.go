@@ -29,11 +29,11 @@ type GroupConfig struct {
 func (c *GroupConfig) IsSet() bool { return len(c.Values) > 0 }
 
 // Bytes returns the config's size, as counted toward MaxRuleBytes. It allows for every value, so that only a
-// dead-letter topic or a Kafka group's order can need more space.
+// dead-letter topic, a Kafka group's order or the attributes of an SQS queue can need more space.
 func (c *GroupConfig) Bytes() int {
 	const valueBytes = 64
 	longBytes := len(c.DeadLetterTopic()) + len(c.Values[deadLetterSources]) + len(c.Values[orderSources]) +
-		len(c.Values[deadLetterAuthor]) + len(c.Values[copiedSettings])
+		len(c.Values[deadLetterAuthor]) + len(c.Values[copiedSettings]) + len(c.Values[SQSKey])
 	return textBytes(c.Tenant, c.Group) + longBytes + valueBytes*len(c.Settings())
 }
 
@@ -44,6 +44,9 @@ func (c *GroupConfig) compareKey(o *GroupConfig) int {
 func (c *GroupConfig) change(ch kafkaconfig.ConfigChange) error {
 	s := c.setting(ch.Name)
 	switch {
+	case ch == EndSQS:
+		delete(c.Values, SQSKey)
+		return nil
 	case ch.Op == kafkaconfig.ConfigDelete:
 		delete(c.Values, s.Name) // does nothing unless ch names a setting
 		return nil
@@ -154,6 +157,11 @@ func (s SetGroupConfig) applyChanges(m *Image) (*GroupConfig, error) {
 	}
 	if c.QueueSettings().Backoff == NoBackoff {
 		if err := m.MetadataVersion().Require(MetadataV4, "a backoff of 0"); err != nil {
+			return nil, err
+		}
+	}
+	if c.Values[QueueMaxAttempts] == Unlimited { // 0.4.0 would apply its default instead
+		if err := m.MetadataVersion().Require(MetadataV4, "unlimited attempts"); err != nil {
 			return nil, err
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"regexp"
 	"slices"
 	"strconv"
@@ -66,10 +67,13 @@ var queueSettings = []GroupSetting{
 		Name: QueueDeadLetterTopic, Type: kafkaconfig.TypeString, parse: parseDeadLetterStream,
 		Doc: "Topic that receives a copy of each dead letter.",
 	},
-	intSetting(QueueMaxAttempts, "", 1, maxQueueAttempts, "Deliveries before a job becomes a dead letter."),
+	{
+		Name: QueueMaxAttempts, Type: kafkaconfig.TypeInt, parse: parseAttempts,
+		Doc: "Deliveries before a job becomes a dead letter, or " + Unlimited + ".",
+	},
 	intSetting(QueueMaxInFlight, "", 1, maxQueueInFlight, "Claimed jobs in each shard."),
 	enumSetting(QueueOrder, kafkaconfig.TypeString, orderDoc, OrderNone, OrderKey),
-	intSetting(QueueVisibilityMs, "", 100, maxClaimMs, "Time after which an unacknowledged job is delivered again."),
+	intSetting(QueueVisibilityMs, "", 1, maxClaimMs, "Time after which an unacknowledged job is delivered again."),
 }
 
 var kafkaGroupSettings = []GroupSetting{
@@ -112,15 +116,37 @@ func intSetting(name, def string, low, high int, doc string) GroupSetting {
 	return GroupSetting{Name: name, Doc: doc, Type: kafkaconfig.TypeInt, Default: def, parse: parse}
 }
 
+// Unlimited is the value of QueueMaxAttempts with which no job runs out of attempts. UnlimitedAttempts is its number.
+const (
+	Unlimited         = "unlimited"
+	UnlimitedAttempts = math.MaxInt32
+)
+
+func parseAttempts(value string) (string, error) {
+	if value == Unlimited || value == strconv.Itoa(UnlimitedAttempts) {
+		return Unlimited, nil
+	}
+	value, err := intSetting("", "", 1, maxQueueAttempts, "").parse(value)
+	if err != nil {
+		return "", fmt.Errorf("%w, or %s", err, Unlimited)
+	}
+	return value, nil
+}
+
 // enumSetting defines a setting whose default is the first of values.
 func enumSetting(name string, typ kafkaconfig.ConfigType, doc string, values ...string) GroupSetting {
-	parse := func(value string) (string, error) {
-		if value = strings.ToLower(value); !slices.Contains(values, value) {
+	return GroupSetting{Name: name, Doc: doc, Type: typ, Default: values[0], parse: oneOf(values...)}
+}
+
+// oneOf returns a parser that accepts values in any case.
+func oneOf(values ...string) func(string) (string, error) {
+	return func(value string) (string, error) {
+		i := slices.IndexFunc(values, func(v string) bool { return strings.EqualFold(v, value) })
+		if i < 0 {
 			return "", fmt.Errorf("use %s", strings.Join(values, " or "))
 		}
-		return value, nil
+		return values[i], nil
 	}
-	return GroupSetting{Name: name, Doc: doc, Type: typ, Default: values[0], parse: parse}
 }
 
 // Settings lists the configs that c can have, sorted by name. The caller must not modify the slice.
@@ -198,6 +224,9 @@ func (c *GroupConfig) QueueSettings() QueueSettings {
 	}
 	if c.Values[QueueBackoffMs] == "0" {
 		s.Backoff = NoBackoff
+	}
+	if c.Values[QueueMaxAttempts] == Unlimited {
+		s.MaxAttempts = UnlimitedAttempts
 	}
 	return s
 }

@@ -103,6 +103,22 @@ type RetireSigningKey struct {
 	ID     string
 }
 
+// EnableKeyPairs gives a tenant the seed of Key as its KeyPairSeed, unless it has one. It requires metadata version 4.
+type EnableKeyPairs struct {
+	Tenant string
+	Key    NewSigningKey
+}
+
+// Seed is a secret. Like a SigningKey, it cannot be formatted or marshaled to JSON.
+type Seed []byte
+
+// Format implements fmt.Formatter.
+func (Seed) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, "[redacted]") }
+
+// MarshalJSON always fails.
+func (Seed) MarshalJSON() ([]byte, error) { return nil, errSecret }
+
+func (EnableKeyPairs) command()     {}
 func (PutSigningKey) command()      {}
 func (ActivateSigningKey) command() {}
 func (RetireSigningKey) command()   {}

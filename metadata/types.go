@@ -58,6 +58,9 @@ type Tenant struct {
 	Bootstrapped bool
 	// Keys holds the tenant's signing keys. The current key, if any, is first.
 	Keys []SigningKey
+	// KeyPairSeed derives the secret keys of the users' key pairs. It is nil until the first is requested, and on a node
+	// that is not a controller.
+	KeyPairSeed Seed
 	// AdminCreated reports whether CreateUser has been applied with FirstAdmin.
 	AdminCreated bool
 	// Issuers holds the identity providers that the tenant trusts.

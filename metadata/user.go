@@ -56,10 +56,12 @@ type Credential struct {
 }
 
 // SameSecret reports whether c and o are known to be hashes of one secret.
-func (c Credential) SameSecret(o Credential) bool {
-	a, _, _ := strings.Cut(c.ID, ".")
-	b, _, _ := strings.Cut(o.ID, ".")
-	return a == b
+func (c Credential) SameSecret(o Credential) bool { return c.SecretID() == o.SecretID() }
+
+// SecretID returns the part of the ID that the credentials of one secret share.
+func (c Credential) SecretID() string {
+	id, _, _ := strings.Cut(c.ID, ".")
+	return id
 }
 
 // Format prints only the ID, to keep the keys out of logs.

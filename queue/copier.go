@@ -266,9 +266,15 @@ func (c *copier) markCopied(target metadata.DeadLetterTarget, letters []FailedJo
 	if encodeTarget(target) != c.copiedTo {
 		return // changed during the copy
 	}
+	// SQS moves a message to its dead-letter queue. A copy without the record's contents cannot replace it.
+	moves := target.CopyRecord && metadata.QueueConfig(c.g.m.s.opts.Image(), c.g.m.topic, c.g.name).IsSQS()
 	for _, l := range letters {
-		// It may have been discarded, or have failed again after a redrive, which needs a copy of its own.
-		if current, ok := c.g.dead.Get(l.Offset); ok && current == l.DeadLetter {
+		switch current, ok := c.g.dead.Get(l.Offset); {
+		case !ok || current != l.DeadLetter:
+			// It has been discarded, or has failed again after a redrive, which needs a copy of its own.
+		case moves:
+			c.g.discard(l.Offset)
+		default:
 			current.Copied = true
 			c.g.putDeadLetter(current)
 		}

@@ -69,6 +69,11 @@ func (q Queue) retire(ctx context.Context, hadNoMembers bool) (existed bool, err
 	return existed, err
 }
 
+// CheckNotDeleted returns ErrDeleted if the group was retired.
+func (q Queue) CheckNotDeleted(ctx context.Context) error {
+	return q.do(ctx, func(m *machine) error { return m.checkNotDeleted(q.name, 0) })
+}
+
 // Inherit stores the marker of another partition, unless this one has the group or a marker.
 func (q Queue) Inherit(ctx context.Context, d Deletion) error {
 	return q.commit(ctx, func(m *machine) error {

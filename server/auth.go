@@ -26,6 +26,8 @@ type authenticators struct {
 	broker    *access.Verifier // for the Kafka and native listeners
 	api       *access.Verifier
 	providers *idp.Verifier
+
+	signatures *access.Signatures
 }
 
 func (a *authenticators) open(
@@ -50,7 +52,8 @@ func (a *authenticators) clients(k *config.KafkaConfig, image func() *metadata.I
 		static[u.Tenant] = sha256.Sum256([]byte(u.Password))
 	}
 	return &access.Authenticator{
-		Image: image, Users: a.access, Tokens: a.broker, Providers: a.providers, Static: static,
+		Image: image, Users: a.access, Tokens: a.broker, Providers: a.providers, Signatures: a.signatures,
+		Static: static,
 		DefaultTenant: k.DefaultTenant, DistinguishedName: k.CertificateUser == "dn",
 	}
 }

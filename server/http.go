@@ -21,6 +21,7 @@ import (
 	"github.com/felixlog/felix/schemas/serde"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/ports"
+	"github.com/felixlog/felix/sqsproto"
 )
 
 // httpConnectionBytes estimates the memory of a connection to the HTTP API, with a small request.
@@ -100,6 +101,12 @@ func (n *Node) openHTTP(forwarded *access.Forwarded) error {
 		return err
 	}
 	server := s.httpAPI.NewHTTPServer(clients.Authenticate, conf)
+	memory, waits := s.httpAPI.Shared()
+	server.Handler = sqsproto.New(sqsproto.Options{
+		Broker: n.broker, Queues: s.queues, Clients: clients, Memory: memory, Waits: waits,
+		ClusterNow: n.clock.Latest, TokenNow: n.clock.Corrected,
+		Audit: n.auth.audit, Logger: n.rootLogger.Named("sqs"), Registerer: n.registry,
+	}).Before(server.Handler)
 	s.http = n.serveApplications("the HTTP API", server, n.listeners.http, connlimit.Options{
 		Max: n.descriptors.httpAPIConnections, Memory: n.memory.Share(budget.HTTPConnections), ConnBytes: httpConnectionBytes,
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/felixlog/felix/admin/console/brokers"
 	"github.com/felixlog/felix/admin/health"
 	"github.com/felixlog/felix/admin/release"
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/agreement"
@@ -331,6 +332,10 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
 		return err
 	}
 	n.auth.access.UseLogger(n.rootLogger.Named("access"))
+	n.auth.signatures = access.NewSignatures(n.auth.access, n.controller, n.rpc)
+	if n.config.HasRole(config.RoleController) {
+		n.tasks.onStop(n.auth.signatures.Serve())
+	}
 	if err := n.authorizeBrokers(opts.Now); err != nil {
 		return err
 	}

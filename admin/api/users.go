@@ -27,6 +27,7 @@ func userRoutes() []route {
 		{
 			method: http.MethodPost, path: users, auth: authTenantOrOperator, perm: managePrincipal,
 			summary: "Create a user with a generated secret", handle: createUser, request: apitypes.CreateUserRequest{},
+			query: keyPairQuery,
 			responses: map[int]any{http.StatusCreated: apitypes.UserSecret{}}, extraErrors: []int{http.StatusConflict},
 		},
 		{
@@ -47,7 +48,7 @@ func userRoutes() []route {
 		},
 		{
 			method: http.MethodPost, path: users + "/{user}/secrets", auth: authTenantOrOperator, perm: managePrincipal,
-			summary: "Generate a second secret; the previous one stays valid", handle: addSecret,
+			summary: "Generate a second secret; the previous one stays valid", handle: addSecret, query: keyPairQuery,
 			responses:   map[int]any{http.StatusCreated: apitypes.UserSecret{}},
 			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
 		},
@@ -150,11 +151,12 @@ func createUser(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	u, secret := metadata.User{Tenant: c.params["tenant"], Name: req.Name}, access.NewSecret()
-	if u.Credentials, err = access.NewCredentials(c.image, u.Tenant, u.Name, secret, c.server.opts.Now()); err == nil {
+	secret, credentials, err := c.newSecret(req.Name)
+	if err == nil {
+		u := metadata.User{Tenant: c.params["tenant"], Name: req.Name, Credentials: credentials}
 		_, err = c.propose(metadata.CreateUser{User: u, Policies: policies, Roles: req.Roles})
 	}
-	return created(apitypes.UserSecret{Name: u.Name, Secret: secret}), err
+	return created(secret), err
 }
 
 // authorizeInitialRules checks that the caller may grant the permissions and roles in req, and returns the policies.
@@ -203,15 +205,15 @@ func listUserSchedules(c *call) (response, error) {
 }
 
 func addSecret(c *call) (response, error) {
-	tenant, name, secret := c.params["tenant"], c.params["user"], access.NewSecret()
+	tenant, name := c.params["tenant"], c.params["user"]
 	if err := c.authorizePrincipal(metadata.UserPrefix + name); err != nil {
 		return response{}, err
 	}
-	credentials, err := access.NewCredentials(c.image, tenant, name, secret, c.server.opts.Now())
+	secret, credentials, err := c.newSecret(name)
 	if err == nil {
 		_, err = c.propose(metadata.AlterCredentials{Tenant: tenant, Name: name, Add: credentials})
 	}
-	return created(apitypes.UserSecret{Name: name, Secret: secret}), err
+	return created(secret), err
 }
 
 func retireSecret(c *call) (response, error) {

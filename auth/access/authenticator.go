@@ -43,6 +43,7 @@ type Authenticator struct {
 	Users             *Authority
 	Tokens            *Verifier
 	Providers         *idp.Verifier
+	Signatures        *Signatures
 	Static            StaticPasswords
 	DefaultTenant     string
 	DistinguishedName bool // a certificate's whole subject is the user name

@@ -32,6 +32,9 @@ func (f *Forwarded) Authenticate(
 	case c.ClientKey != "":
 		id.Source, err = v.Users.VerifyClientKey(Attempt{Tenant: tenant, User: c.User, From: from}, c.ClientKey)
 		return id, err
+	case c.Signature != "":
+		id.Source, err = v.Signatures.Verify(ctx, Attempt{Tenant: tenant, User: c.User, From: from}, c.Signature)
+		return id, err
 	case c.StaticPassword != "":
 		return v.verifyStatic(ctx, from, tenant, c.StaticPassword)
 	case c.Certificates != "":

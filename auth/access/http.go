@@ -36,6 +36,14 @@ func NewHTTPAuthenticator(users *Authenticator, l HTTPListener) *HTTPAuthenticat
 // Authenticate implements the Authenticator of packages schemas and httpproto.
 func (a *HTTPAuthenticator) Authenticate(
 	r *http.Request, from netip.Addr,
+) (*auth.Identity, metadata.ClientCredential, error) {
+	return a.AuthenticateSigned(r, from, nil, nil)
+}
+
+// AuthenticateSigned is like Authenticate, but also accepts the signature of r, which may be nil. If that names a user,
+// body must be the whole body of r.
+func (a *HTTPAuthenticator) AuthenticateSigned(
+	r *http.Request, from netip.Addr, signature *Signature, body []byte,
 ) (_ *auth.Identity, _ metadata.ClientCredential, err error) {
 	var id Client
 	claimed := &auth.Identity{Address: from}
@@ -46,7 +54,17 @@ func (a *HTTPAuthenticator) Authenticate(
 		// Some clients send the header even if they have no credentials.
 		scheme, isBasic = "", false
 	}
+	if signature != nil && !signature.NamesUser() {
+		scheme = "" // an AWS SDK cannot send a request without a key, so one that is not ours stands for none
+	}
 	switch {
+	case signature != nil && signature.NamesUser():
+		tenant, user := parseKeyID(signature.KeyID)
+		claimed.Tenant, claimed.Principal, id.Credential.User = tenant, metadata.UserPrefix+user, user
+		if id.Credential.Signature, err = signature.proof(r, body); err == nil {
+			at := Attempt{Tenant: tenant, User: user, From: from}
+			id.Source, err = a.users.Signatures.Verify(r.Context(), at, id.Credential.Signature)
+		}
 	case isBasic:
 		at := a.users.attempt(from, NameToLog(user, password))
 		claimed.Tenant, claimed.Principal = at.Tenant, metadata.UserPrefix+at.User

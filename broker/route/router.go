@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -117,6 +118,19 @@ func (r *Router) FreshImage() (*metadata.Image, error) {
 		}
 	}
 	return r.opts.Broker.Image(), nil
+}
+
+// AnyPartition returns a random partition of t, with a leader if any has one.
+func (r *Router) AnyPartition(t *metadata.Topic) int32 {
+	image, first := r.opts.Broker.Image(), rand.N(len(t.Partitions))
+	for i := range t.Partitions {
+		p := (first + i) % len(t.Partitions)
+		if node, _ := image.Node(t.Partitions[p].Leader); node.Available() &&
+			image.Offline(t, &t.Partitions[p]) == metadata.Online {
+			return int32(p)
+		}
+	}
+	return int32(first)
 }
 
 var errJustRecreated = errcode.New(errcode.NotReady, "the topic has just been created again: try again")

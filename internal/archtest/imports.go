@@ -22,7 +22,7 @@ var allowedImports = map[string][]string{
 	"server": {
 		"admin/api", "admin/api/apitypes", "admin/backup", "admin/backup/archive", "admin/console",
 		"admin/console/brokers", "admin/health", "admin/release", "admin/action", "kafkaproto", "felixproto", "httpproto",
-		"schemas", "schemas/serde", "mirror", "queue", "queue/schedule", "queue/service",
+		"sqsproto", "schemas", "schemas/serde", "mirror", "queue", "queue/schedule", "queue/service",
 		"groups", "txn", "cache", "cache/service", "broker", "broker/route/leader", "tier", "log", "log/recordbatch",
 		"controller", "metadata", "auth",
 		"client",                                  // server/servertest returns a client configuration
@@ -61,6 +61,7 @@ var allowedImports = map[string][]string{
 		"queue/service", "queue/schedule", "cache", "cache/service", "broker", "log/recordbatch", "metadata", "auth",
 		"schemas/serde", "schemas/format",
 	},
+	"sqsproto": {"queue/service", "broker", "log/recordbatch", "metadata", "auth"},
 
 	"groups":  {"queue", "broker/route/leader", "replica", "log/recordbatch", "metadata"},
 	"queue":   {"queue/schedule", "queue/queuetypes", "broker/route/leader", "replica", "log/recordbatch", "metadata"},

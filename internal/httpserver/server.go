@@ -13,6 +13,7 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 const (
@@ -47,6 +48,19 @@ func IsChangeByWebPage(r *http.Request) bool {
 	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
 	site := r.Header.Get("Sec-Fetch-Site")
 	return !isRead && (r.Header.Get("Origin") != "" || site != "" && site != "none")
+}
+
+// Reserve adds bytes to memory, and waits for them for a limited time. Its error has the kind Overloaded.
+func Reserve(ctx context.Context, pool *budget.Pool, memory *budget.Reservation, bytes int64) error {
+	if pool.TryAcquire(memory, bytes) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, memoryWait)
+	defer cancel()
+	if pool.Acquire(ctx, memory, bytes) != nil {
+		return errcode.Newf(errcode.Overloaded, "%w", ErrNoMemory)
+	}
+	return nil
 }
 
 // ReadBody returns the body of r, which may have up to maxBytes. Beyond SmallBytes, it grows memory by copies times the

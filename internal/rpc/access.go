@@ -63,6 +63,11 @@ var access = map[string]role{
 	"Jobs.Cancel":            broker,
 	"Jobs.List":              broker,
 	"Jobs.ChangeDeadLetters": broker,
+	"Jobs.Publish":           broker,
+	"Jobs.Size":              broker,
+	"Jobs.Manage":            broker,
+	// This returns a secret key only in return for a recent signature that was made with it.
+	"Controller.VerifySignature": broker,
 	// A command concerns the sender, or carries a client's credential. See controller.maySend.
 	"Controller.Propose": broker,
 

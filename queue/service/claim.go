@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -33,6 +34,8 @@ type ClaimCall struct {
 	Limit      int
 	Visibility time.Duration // 0 selects the queue's setting
 	Worker     string
+	// Anonymous means that Worker is only shown, and may be many processes. The claim then shares nothing with another.
+	Anonymous bool
 }
 
 // AwaitCall waits until a leader may have a job.
@@ -173,6 +176,9 @@ func (l leading) claim(ctx context.Context, c ClaimCall) (res Claimed, _ error) 
 	req := PollRequest{
 		Reader: page, Visibility: c.Visibility, Consumer: l.consumer(c.Worker), Worker: l.Grant.Principal + "/" + c.Worker,
 		WorkerName: c.Worker, WantNonce: true,
+	}
+	if c.Anonymous {
+		req.Consumer, req.Worker = l.consumer(strconv.FormatUint(rand.Uint64(), 36)), ""
 	}
 	for i, missing := 0, min(c.Limit, MaxClaimedJobs); i < len(l.Partitions) && missing > 0 && needsMemory == nil; i++ {
 		q, err := l.openNow(l.Partitions[i])

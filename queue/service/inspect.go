@@ -31,6 +31,7 @@ const (
 
 var (
 	countMethod = newMethod("Jobs.Count", rpc.Forwarding, auth.WatchQueue, leading.count)
+	sizeMethod  = newMethod("Jobs.Size", rpc.Forwarding, auth.SizeQueue, leading.count)
 	listMethod  = newMethod("Jobs.List", rpc.Forwarding, auth.WatchQueue, leading.list)
 )
 
@@ -46,8 +47,16 @@ type Counts struct {
 
 // Count adds up all partitions. It fails if one does, because the sum would look like a queue with fewer jobs. It does
 // not create the queue.
-func (x *Session) Count() (sum Counts, _ error) {
-	if err := x.authorize(auth.WatchQueue); err != nil {
+func (x *Session) Count() (Counts, error) { return x.count(countMethod) }
+
+// Size is like Count for an SQS queue, whose producers may call it too.
+func (x *Session) Size() (Counts, error) { return x.count(sizeMethod) }
+
+// Claimable returns the number of jobs that a claim can take now.
+func (c *Counts) Claimable() int64 { return max(c.Due()-int64(c.InFlight), 0) }
+
+func (x *Session) count(m *method[CountCall, Counts]) (sum Counts, _ error) {
+	if err := x.authorize(m.action); err != nil {
 		return sum, err
 	}
 	var mu sync.Mutex
@@ -58,7 +67,7 @@ func (x *Session) Count() (sum Counts, _ error) {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			c, err := countMethod.on(x, p, 0, CountCall{})
+			c, err := m.on(x, p, 0, CountCall{})
 			mu.Lock()
 			defer mu.Unlock()
 			sum.Add(c.Counts)

@@ -86,6 +86,7 @@ func (s *Queues) Serve(e *rpc.Endpoint) (stop func()) {
 	stops := []func(){
 		awaitMethod.handle(s, e), claimMethod.handle(s, e), updateMethod.handle(s, e), countMethod.handle(s, e),
 		cancelMethod.handle(s, e), listMethod.handle(s, e), deadLettersMethod.handle(s, e),
+		publishMethod.handle(s, e), sizeMethod.handle(s, e), manageMethod.handle(s, e),
 	}
 	return func() {
 		for _, stop := range stops {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/binary"
+	"errors"
 	"hash/crc32"
 	"sync"
 	"time"
@@ -28,6 +29,9 @@ var (
 	errNotReceipt = errcode.New(errcode.InvalidRequest, "this is not a receipt")
 	errOtherQueue = errcode.New(errcode.StaleClaim, "the receipt is for another queue, or for a topic that was deleted")
 )
+
+// IsForeignReceipt reports whether an outcome of Session.Update means that the queue has never issued the receipt.
+func IsForeignReceipt(err error) bool { return errors.Is(err, errNotReceipt) || errors.Is(err, errOtherQueue) }
 
 // receipt identifies one delivery of a job. It is neither secret nor signed, because it grants no permission.
 type receipt struct {
@@ -89,6 +93,8 @@ func (x *Session) Update(c UpdateCall, receipts []string) (Updated, error) {
 			all.Outcomes[i].Err = err
 		case r.Topic != x.topic.ID || r.Queue != queueChecksum(x.name):
 			all.Outcomes[i].Err = errOtherQueue
+		case int(r.Partition) >= len(x.topic.Partitions) && !x.hasPartition(r.Partition):
+			all.Outcomes[i].Err = errNotReceipt
 		default:
 			indexes[r.Partition] = append(indexes[r.Partition], i)
 			deliveries[r.Partition] = append(deliveries[r.Partition],
@@ -118,6 +124,13 @@ func (x *Session) Update(c UpdateCall, receipts []string) (Updated, error) {
 		})
 	}
 	return all, calls.Wait()
+}
+
+// hasPartition reports whether the topic may just have got a partition, from which another node has issued a receipt.
+func (x *Session) hasPartition(p int32) bool {
+	m, err := x.s.opts.Router.FreshImage()
+	t := m.TopicByID(x.topic.ID)
+	return err != nil || t == nil || int(p) < len(t.Partitions)
 }
 
 func (l leading) update(ctx context.Context, c UpdateCall) (res Updated, _ error) {

@@ -64,6 +64,14 @@ type CreateUserRequest struct {
 type UserSecret struct {
 	Name   string `json:"name"`
 	Secret string `json:"secret" jsonschema_description:"Only a hash is stored, so the secret cannot be retrieved later."`
+
+	KeyPair *KeyPair `json:"key_pair,omitzero" jsonschema_description:"Only if it was requested. It ends with the secret."`
+}
+
+// KeyPair is what an SQS client signs its requests with.
+type KeyPair struct {
+	AccessKeyID     string `json:"access_key_id"`
+	SecretAccessKey string `json:"secret_access_key"`
 }
 
 // Issuer is an OpenID Connect provider that a tenant trusts.

@@ -718,6 +718,7 @@ type Tenant struct {
 	AdminCreated  bool                   `protobuf:"varint,50,opt,name=admin_created,json=adminCreated" json:"admin_created,omitempty"`
 	Issuers       []*Issuer              `protobuf:"bytes,60,rep,name=issuers" json:"issuers,omitempty"`
 	Quota         *Limits                `protobuf:"bytes,95,opt,name=quota" json:"quota,omitempty"`
+	KeyPairSeed   []byte                 `protobuf:"bytes,420,opt,name=key_pair_seed,json=keyPairSeed" json:"key_pair_seed,omitempty"` // 32 bytes; absent on nodes that are not controllers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -804,6 +805,13 @@ func (x *Tenant) GetIssuers() []*Issuer {
 func (x *Tenant) GetQuota() *Limits {
 	if x != nil {
 		return x.Quota
+	}
+	return nil
+}
+
+func (x *Tenant) GetKeyPairSeed() []byte {
+	if x != nil {
+		return x.KeyPairSeed
 	}
 	return nil
 }
@@ -3809,7 +3817,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x0fretention_bytes\x18\x1f \x01(\x12R\x0eretentionBytes\x12.\n" +
 	"\x13offset_retention_ms\x18  \x01(\x03R\x11offsetRetentionMs\x12\x1e\n" +
 	"\n" +
-	"disk_level\x18\xc8\x01 \x01(\rR\tdiskLevel\"\xba\x02\n" +
+	"disk_level\x18\xc8\x01 \x01(\rR\tdiskLevel\"\xdf\x02\n" +
 	"\x06Tenant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fdisplay_name\x18\x02 \x01(\tR\vdisplayName\x12 \n" +
@@ -3818,7 +3826,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x04keys\x18\x05 \x03(\v2\x1a.felix.metadata.SigningKeyR\x04keys\x12#\n" +
 	"\radmin_created\x182 \x01(\bR\fadminCreated\x120\n" +
 	"\aissuers\x18< \x03(\v2\x16.felix.metadata.IssuerR\aissuers\x12,\n" +
-	"\x05quota\x18_ \x01(\v2\x16.felix.metadata.LimitsR\x05quota\"^\n" +
+	"\x05quota\x18_ \x01(\v2\x16.felix.metadata.LimitsR\x05quota\x12#\n" +
+	"\rkey_pair_seed\x18\xa4\x03 \x01(\fR\vkeyPairSeed\"^\n" +
 	"\n" +
 	"SigningKey\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +

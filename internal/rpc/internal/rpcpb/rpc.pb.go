@@ -4511,6 +4511,170 @@ func (x *QueueReservation) GetComplete() bool {
 	return false
 }
 
+type JobPublishCall struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Header        *JobHeader             `protobuf:"bytes,400,opt,name=header" json:"header,omitempty"`
+	Body          *JobPublishCall_Body   `protobuf:"bytes,401,opt,name=body" json:"body,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobPublishCall) Reset() {
+	*x = JobPublishCall{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobPublishCall) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobPublishCall) ProtoMessage() {}
+
+func (x *JobPublishCall) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobPublishCall.ProtoReflect.Descriptor instead.
+func (*JobPublishCall) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *JobPublishCall) GetHeader() *JobHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *JobPublishCall) GetBody() *JobPublishCall_Body {
+	if x != nil {
+		return x.Body
+	}
+	return nil
+}
+
+type JobPublishResult struct {
+	state         protoimpl.MessageState      `protogen:"open.v1"`
+	Offset        *int64                      `protobuf:"varint,400,opt,name=offset" json:"offset,omitempty"`
+	TimestampMs   *int64                      `protobuf:"varint,401,opt,name=timestamp_ms,json=timestampMs" json:"timestamp_ms,omitempty"`
+	Outcomes      []*HTTPResult_RecordOutcome `protobuf:"bytes,402,rep,name=outcomes" json:"outcomes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobPublishResult) Reset() {
+	*x = JobPublishResult{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobPublishResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobPublishResult) ProtoMessage() {}
+
+func (x *JobPublishResult) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobPublishResult.ProtoReflect.Descriptor instead.
+func (*JobPublishResult) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
+}
+
+func (x *JobPublishResult) GetOffset() int64 {
+	if x != nil && x.Offset != nil {
+		return *x.Offset
+	}
+	return 0
+}
+
+func (x *JobPublishResult) GetTimestampMs() int64 {
+	if x != nil && x.TimestampMs != nil {
+		return *x.TimestampMs
+	}
+	return 0
+}
+
+func (x *JobPublishResult) GetOutcomes() []*HTTPResult_RecordOutcome {
+	if x != nil {
+		return x.Outcomes
+	}
+	return nil
+}
+
+type JobManageCall struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Header        *JobHeader             `protobuf:"bytes,400,opt,name=header" json:"header,omitempty"`
+	Body          *uint32                `protobuf:"varint,401,opt,name=body" json:"body,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobManageCall) Reset() {
+	*x = JobManageCall{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobManageCall) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobManageCall) ProtoMessage() {}
+
+func (x *JobManageCall) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobManageCall.ProtoReflect.Descriptor instead.
+func (*JobManageCall) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
+}
+
+func (x *JobManageCall) GetHeader() *JobHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *JobManageCall) GetBody() uint32 {
+	if x != nil && x.Body != nil {
+		return *x.Body
+	}
+	return 0
+}
+
 type JobHeader struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Grant         *JobHeader_Grant       `protobuf:"bytes,400,opt,name=grant" json:"grant,omitempty"`
@@ -4524,7 +4688,7 @@ type JobHeader struct {
 
 func (x *JobHeader) Reset() {
 	*x = JobHeader{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4536,7 +4700,7 @@ func (x *JobHeader) String() string {
 func (*JobHeader) ProtoMessage() {}
 
 func (x *JobHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4549,7 +4713,7 @@ func (x *JobHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobHeader.ProtoReflect.Descriptor instead.
 func (*JobHeader) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *JobHeader) GetGrant() *JobHeader_Grant {
@@ -4597,7 +4761,7 @@ type JobClaimCall struct {
 
 func (x *JobClaimCall) Reset() {
 	*x = JobClaimCall{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4609,7 +4773,7 @@ func (x *JobClaimCall) String() string {
 func (*JobClaimCall) ProtoMessage() {}
 
 func (x *JobClaimCall) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4622,7 +4786,7 @@ func (x *JobClaimCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobClaimCall.ProtoReflect.Descriptor instead.
 func (*JobClaimCall) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *JobClaimCall) GetHeader() *JobHeader {
@@ -4649,7 +4813,7 @@ type JobAwaitCall struct {
 
 func (x *JobAwaitCall) Reset() {
 	*x = JobAwaitCall{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4661,7 +4825,7 @@ func (x *JobAwaitCall) String() string {
 func (*JobAwaitCall) ProtoMessage() {}
 
 func (x *JobAwaitCall) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4674,7 +4838,7 @@ func (x *JobAwaitCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobAwaitCall.ProtoReflect.Descriptor instead.
 func (*JobAwaitCall) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *JobAwaitCall) GetHeader() *JobHeader {
@@ -4701,7 +4865,7 @@ type JobUpdateCall struct {
 
 func (x *JobUpdateCall) Reset() {
 	*x = JobUpdateCall{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4713,7 +4877,7 @@ func (x *JobUpdateCall) String() string {
 func (*JobUpdateCall) ProtoMessage() {}
 
 func (x *JobUpdateCall) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4726,7 +4890,7 @@ func (x *JobUpdateCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobUpdateCall.ProtoReflect.Descriptor instead.
 func (*JobUpdateCall) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *JobUpdateCall) GetHeader() *JobHeader {
@@ -4753,7 +4917,7 @@ type JobCountCall struct {
 
 func (x *JobCountCall) Reset() {
 	*x = JobCountCall{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4765,7 +4929,7 @@ func (x *JobCountCall) String() string {
 func (*JobCountCall) ProtoMessage() {}
 
 func (x *JobCountCall) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4778,7 +4942,7 @@ func (x *JobCountCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobCountCall.ProtoReflect.Descriptor instead.
 func (*JobCountCall) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *JobCountCall) GetHeader() *JobHeader {
@@ -4805,7 +4969,7 @@ type JobCancelCall struct {
 
 func (x *JobCancelCall) Reset() {
 	*x = JobCancelCall{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4817,7 +4981,7 @@ func (x *JobCancelCall) String() string {
 func (*JobCancelCall) ProtoMessage() {}
 
 func (x *JobCancelCall) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4830,7 +4994,7 @@ func (x *JobCancelCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobCancelCall.ProtoReflect.Descriptor instead.
 func (*JobCancelCall) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *JobCancelCall) GetHeader() *JobHeader {
@@ -4857,7 +5021,7 @@ type JobListCall struct {
 
 func (x *JobListCall) Reset() {
 	*x = JobListCall{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4869,7 +5033,7 @@ func (x *JobListCall) String() string {
 func (*JobListCall) ProtoMessage() {}
 
 func (x *JobListCall) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4882,7 +5046,7 @@ func (x *JobListCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobListCall.ProtoReflect.Descriptor instead.
 func (*JobListCall) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *JobListCall) GetHeader() *JobHeader {
@@ -4909,7 +5073,7 @@ type DeadLetterCall struct {
 
 func (x *DeadLetterCall) Reset() {
 	*x = DeadLetterCall{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4921,7 +5085,7 @@ func (x *DeadLetterCall) String() string {
 func (*DeadLetterCall) ProtoMessage() {}
 
 func (x *DeadLetterCall) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4934,7 +5098,7 @@ func (x *DeadLetterCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterCall.ProtoReflect.Descriptor instead.
 func (*DeadLetterCall) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DeadLetterCall) GetHeader() *JobHeader {
@@ -4971,7 +5135,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4983,7 +5147,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4996,7 +5160,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Job) GetPartition() int32 {
@@ -5094,7 +5258,7 @@ type JobClaimResult struct {
 
 func (x *JobClaimResult) Reset() {
 	*x = JobClaimResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5106,7 +5270,7 @@ func (x *JobClaimResult) String() string {
 func (*JobClaimResult) ProtoMessage() {}
 
 func (x *JobClaimResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5119,7 +5283,7 @@ func (x *JobClaimResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobClaimResult.ProtoReflect.Descriptor instead.
 func (*JobClaimResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *JobClaimResult) GetJobs() []*Job {
@@ -5153,7 +5317,7 @@ type JobUpdateResult struct {
 
 func (x *JobUpdateResult) Reset() {
 	*x = JobUpdateResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5165,7 +5329,7 @@ func (x *JobUpdateResult) String() string {
 func (*JobUpdateResult) ProtoMessage() {}
 
 func (x *JobUpdateResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5178,7 +5342,7 @@ func (x *JobUpdateResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobUpdateResult.ProtoReflect.Descriptor instead.
 func (*JobUpdateResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *JobUpdateResult) GetOutcomes() []*HTTPResult_Outcome {
@@ -5212,7 +5376,7 @@ type JobCounts struct {
 
 func (x *JobCounts) Reset() {
 	*x = JobCounts{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5224,7 +5388,7 @@ func (x *JobCounts) String() string {
 func (*JobCounts) ProtoMessage() {}
 
 func (x *JobCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5237,7 +5401,7 @@ func (x *JobCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobCounts.ProtoReflect.Descriptor instead.
 func (*JobCounts) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *JobCounts) GetLag() int64 {
@@ -5313,7 +5477,7 @@ type JobPage struct {
 
 func (x *JobPage) Reset() {
 	*x = JobPage{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5325,7 +5489,7 @@ func (x *JobPage) String() string {
 func (*JobPage) ProtoMessage() {}
 
 func (x *JobPage) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5338,7 +5502,7 @@ func (x *JobPage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobPage.ProtoReflect.Descriptor instead.
 func (*JobPage) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *JobPage) GetJobs() []*Job {
@@ -5364,7 +5528,7 @@ type NeedsMemoryError struct {
 
 func (x *NeedsMemoryError) Reset() {
 	*x = NeedsMemoryError{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5376,7 +5540,7 @@ func (x *NeedsMemoryError) String() string {
 func (*NeedsMemoryError) ProtoMessage() {}
 
 func (x *NeedsMemoryError) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5389,7 +5553,7 @@ func (x *NeedsMemoryError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeedsMemoryError.ProtoReflect.Descriptor instead.
 func (*NeedsMemoryError) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *NeedsMemoryError) GetBytes() int64 {
@@ -5411,7 +5575,7 @@ type QueueCheckpoint struct {
 
 func (x *QueueCheckpoint) Reset() {
 	*x = QueueCheckpoint{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5423,7 +5587,7 @@ func (x *QueueCheckpoint) String() string {
 func (*QueueCheckpoint) ProtoMessage() {}
 
 func (x *QueueCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5436,7 +5600,7 @@ func (x *QueueCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueCheckpoint.ProtoReflect.Descriptor instead.
 func (*QueueCheckpoint) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *QueueCheckpoint) GetJournal() uint64 {
@@ -5479,7 +5643,7 @@ type QueuePageQuery struct {
 
 func (x *QueuePageQuery) Reset() {
 	*x = QueuePageQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5491,7 +5655,7 @@ func (x *QueuePageQuery) String() string {
 func (*QueuePageQuery) ProtoMessage() {}
 
 func (x *QueuePageQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5504,7 +5668,7 @@ func (x *QueuePageQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePageQuery.ProtoReflect.Descriptor instead.
 func (*QueuePageQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *QueuePageQuery) GetShard() *ShardID {
@@ -5544,7 +5708,7 @@ type QueuePage struct {
 
 func (x *QueuePage) Reset() {
 	*x = QueuePage{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5556,7 +5720,7 @@ func (x *QueuePage) String() string {
 func (*QueuePage) ProtoMessage() {}
 
 func (x *QueuePage) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5569,7 +5733,7 @@ func (x *QueuePage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePage.ProtoReflect.Descriptor instead.
 func (*QueuePage) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *QueuePage) GetPage() []byte {
@@ -5592,7 +5756,7 @@ type QueuePageUpdate struct {
 
 func (x *QueuePageUpdate) Reset() {
 	*x = QueuePageUpdate{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5604,7 +5768,7 @@ func (x *QueuePageUpdate) String() string {
 func (*QueuePageUpdate) ProtoMessage() {}
 
 func (x *QueuePageUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5617,7 +5781,7 @@ func (x *QueuePageUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePageUpdate.ProtoReflect.Descriptor instead.
 func (*QueuePageUpdate) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *QueuePageUpdate) GetShard() *ShardID {
@@ -5665,7 +5829,7 @@ type QueuePageResult struct {
 
 func (x *QueuePageResult) Reset() {
 	*x = QueuePageResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5677,7 +5841,7 @@ func (x *QueuePageResult) String() string {
 func (*QueuePageResult) ProtoMessage() {}
 
 func (x *QueuePageResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5690,7 +5854,7 @@ func (x *QueuePageResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePageResult.ProtoReflect.Descriptor instead.
 func (*QueuePageResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *QueuePageResult) GetLocal() bool {
@@ -5717,7 +5881,7 @@ type ScheduleCheckpoint struct {
 
 func (x *ScheduleCheckpoint) Reset() {
 	*x = ScheduleCheckpoint{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5729,7 +5893,7 @@ func (x *ScheduleCheckpoint) String() string {
 func (*ScheduleCheckpoint) ProtoMessage() {}
 
 func (x *ScheduleCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5742,7 +5906,7 @@ func (x *ScheduleCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleCheckpoint.ProtoReflect.Descriptor instead.
 func (*ScheduleCheckpoint) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ScheduleCheckpoint) GetJournal() int64 {
@@ -5769,7 +5933,7 @@ type SchedulePageUpdate struct {
 
 func (x *SchedulePageUpdate) Reset() {
 	*x = SchedulePageUpdate{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5781,7 +5945,7 @@ func (x *SchedulePageUpdate) String() string {
 func (*SchedulePageUpdate) ProtoMessage() {}
 
 func (x *SchedulePageUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5794,7 +5958,7 @@ func (x *SchedulePageUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SchedulePageUpdate.ProtoReflect.Descriptor instead.
 func (*SchedulePageUpdate) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *SchedulePageUpdate) GetTopic() []byte {
@@ -5823,7 +5987,7 @@ type ScheduleDefinition struct {
 
 func (x *ScheduleDefinition) Reset() {
 	*x = ScheduleDefinition{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5835,7 +5999,7 @@ func (x *ScheduleDefinition) String() string {
 func (*ScheduleDefinition) ProtoMessage() {}
 
 func (x *ScheduleDefinition) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5848,7 +6012,7 @@ func (x *ScheduleDefinition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleDefinition.ProtoReflect.Descriptor instead.
 func (*ScheduleDefinition) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ScheduleDefinition) GetName() string {
@@ -5892,7 +6056,7 @@ type ShareSubscriptionQuery struct {
 
 func (x *ShareSubscriptionQuery) Reset() {
 	*x = ShareSubscriptionQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5904,7 +6068,7 @@ func (x *ShareSubscriptionQuery) String() string {
 func (*ShareSubscriptionQuery) ProtoMessage() {}
 
 func (x *ShareSubscriptionQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5917,7 +6081,7 @@ func (x *ShareSubscriptionQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareSubscriptionQuery.ProtoReflect.Descriptor instead.
 func (*ShareSubscriptionQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ShareSubscriptionQuery) GetTenant() string {
@@ -5965,7 +6129,7 @@ type ShareSubscription struct {
 
 func (x *ShareSubscription) Reset() {
 	*x = ShareSubscription{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5977,7 +6141,7 @@ func (x *ShareSubscription) String() string {
 func (*ShareSubscription) ProtoMessage() {}
 
 func (x *ShareSubscription) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5990,7 +6154,7 @@ func (x *ShareSubscription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareSubscription.ProtoReflect.Descriptor instead.
 func (*ShareSubscription) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ShareSubscription) GetPartitions() int64 {
@@ -6019,7 +6183,7 @@ type WorkerLockRequest struct {
 
 func (x *WorkerLockRequest) Reset() {
 	*x = WorkerLockRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6031,7 +6195,7 @@ func (x *WorkerLockRequest) String() string {
 func (*WorkerLockRequest) ProtoMessage() {}
 
 func (x *WorkerLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6044,7 +6208,7 @@ func (x *WorkerLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerLockRequest.ProtoReflect.Descriptor instead.
 func (*WorkerLockRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *WorkerLockRequest) GetGroup() string {
@@ -6084,7 +6248,7 @@ type WorkerLockResponse struct {
 
 func (x *WorkerLockResponse) Reset() {
 	*x = WorkerLockResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6096,7 +6260,7 @@ func (x *WorkerLockResponse) String() string {
 func (*WorkerLockResponse) ProtoMessage() {}
 
 func (x *WorkerLockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6109,7 +6273,7 @@ func (x *WorkerLockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerLockResponse.ProtoReflect.Descriptor instead.
 func (*WorkerLockResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *WorkerLockResponse) GetRefused() bool {
@@ -6129,7 +6293,7 @@ type QueueRef struct {
 
 func (x *QueueRef) Reset() {
 	*x = QueueRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6141,7 +6305,7 @@ func (x *QueueRef) String() string {
 func (*QueueRef) ProtoMessage() {}
 
 func (x *QueueRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6154,7 +6318,7 @@ func (x *QueueRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueRef.ProtoReflect.Descriptor instead.
 func (*QueueRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *QueueRef) GetShard() *ShardID {
@@ -6184,7 +6348,7 @@ type QueueSeek struct {
 
 func (x *QueueSeek) Reset() {
 	*x = QueueSeek{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6196,7 +6360,7 @@ func (x *QueueSeek) String() string {
 func (*QueueSeek) ProtoMessage() {}
 
 func (x *QueueSeek) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6209,7 +6373,7 @@ func (x *QueueSeek) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSeek.ProtoReflect.Descriptor instead.
 func (*QueueSeek) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *QueueSeek) GetShard() *ShardID {
@@ -6256,7 +6420,7 @@ type QueueGroups struct {
 
 func (x *QueueGroups) Reset() {
 	*x = QueueGroups{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6268,7 +6432,7 @@ func (x *QueueGroups) String() string {
 func (*QueueGroups) ProtoMessage() {}
 
 func (x *QueueGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6281,7 +6445,7 @@ func (x *QueueGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueGroups.ProtoReflect.Descriptor instead.
 func (*QueueGroups) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *QueueGroups) GetGroups() map[string]*QueueInfo {
@@ -6322,7 +6486,7 @@ type QueueInfo struct {
 
 func (x *QueueInfo) Reset() {
 	*x = QueueInfo{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6334,7 +6498,7 @@ func (x *QueueInfo) String() string {
 func (*QueueInfo) ProtoMessage() {}
 
 func (x *QueueInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6347,7 +6511,7 @@ func (x *QueueInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueInfo.ProtoReflect.Descriptor instead.
 func (*QueueInfo) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *QueueInfo) GetPosition() int64 {
@@ -6524,7 +6688,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6536,7 +6700,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6549,7 +6713,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *DeadLetter) GetOffset() int64 {
@@ -6596,7 +6760,7 @@ type DeadLetterList struct {
 
 func (x *DeadLetterList) Reset() {
 	*x = DeadLetterList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6608,7 +6772,7 @@ func (x *DeadLetterList) String() string {
 func (*DeadLetterList) ProtoMessage() {}
 
 func (x *DeadLetterList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6621,7 +6785,7 @@ func (x *DeadLetterList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterList.ProtoReflect.Descriptor instead.
 func (*DeadLetterList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *DeadLetterList) GetValues() []*DeadLetter {
@@ -6643,7 +6807,7 @@ type DeadLetterCopy struct {
 
 func (x *DeadLetterCopy) Reset() {
 	*x = DeadLetterCopy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6655,7 +6819,7 @@ func (x *DeadLetterCopy) String() string {
 func (*DeadLetterCopy) ProtoMessage() {}
 
 func (x *DeadLetterCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6668,7 +6832,7 @@ func (x *DeadLetterCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterCopy.ProtoReflect.Descriptor instead.
 func (*DeadLetterCopy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *DeadLetterCopy) GetSource() *ShardID {
@@ -6711,7 +6875,7 @@ type DeadLetterQuery struct {
 
 func (x *DeadLetterQuery) Reset() {
 	*x = DeadLetterQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6723,7 +6887,7 @@ func (x *DeadLetterQuery) String() string {
 func (*DeadLetterQuery) ProtoMessage() {}
 
 func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6736,7 +6900,7 @@ func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterQuery.ProtoReflect.Descriptor instead.
 func (*DeadLetterQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *DeadLetterQuery) GetShard() *ShardID {
@@ -6778,7 +6942,7 @@ type BackupRead struct {
 
 func (x *BackupRead) Reset() {
 	*x = BackupRead{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6790,7 +6954,7 @@ func (x *BackupRead) String() string {
 func (*BackupRead) ProtoMessage() {}
 
 func (x *BackupRead) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6803,7 +6967,7 @@ func (x *BackupRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRead.ProtoReflect.Descriptor instead.
 func (*BackupRead) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *BackupRead) GetLog() *ShardID {
@@ -6837,7 +7001,7 @@ type BackupCut struct {
 
 func (x *BackupCut) Reset() {
 	*x = BackupCut{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6849,7 +7013,7 @@ func (x *BackupCut) String() string {
 func (*BackupCut) ProtoMessage() {}
 
 func (x *BackupCut) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6862,7 +7026,7 @@ func (x *BackupCut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupCut.ProtoReflect.Descriptor instead.
 func (*BackupCut) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *BackupCut) GetLog() *ShardID {
@@ -6891,7 +7055,7 @@ type LagRequest struct {
 
 func (x *LagRequest) Reset() {
 	*x = LagRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6903,7 +7067,7 @@ func (x *LagRequest) String() string {
 func (*LagRequest) ProtoMessage() {}
 
 func (x *LagRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6916,7 +7080,7 @@ func (x *LagRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagRequest.ProtoReflect.Descriptor instead.
 func (*LagRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *LagRequest) GetGroup() string {
@@ -6956,7 +7120,7 @@ type LagResponse struct {
 
 func (x *LagResponse) Reset() {
 	*x = LagResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6968,7 +7132,7 @@ func (x *LagResponse) String() string {
 func (*LagResponse) ProtoMessage() {}
 
 func (x *LagResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6981,7 +7145,7 @@ func (x *LagResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagResponse.ProtoReflect.Descriptor instead.
 func (*LagResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *LagResponse) GetSeries() []*LagResponse_Series {
@@ -7005,7 +7169,7 @@ type NodeActivity struct {
 
 func (x *NodeActivity) Reset() {
 	*x = NodeActivity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7017,7 +7181,7 @@ func (x *NodeActivity) String() string {
 func (*NodeActivity) ProtoMessage() {}
 
 func (x *NodeActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7030,7 +7194,7 @@ func (x *NodeActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity.ProtoReflect.Descriptor instead.
 func (*NodeActivity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *NodeActivity) GetRecordsIn() float64 {
@@ -7075,6 +7239,118 @@ func (x *NodeActivity) GetLatency() []*NodeActivity_Bucket {
 	return nil
 }
 
+type SignedRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        *string                `protobuf:"bytes,400,opt,name=tenant" json:"tenant,omitempty"`
+	User          *string                `protobuf:"bytes,401,opt,name=user" json:"user,omitempty"`
+	Proof         *string                `protobuf:"bytes,402,opt,name=proof" json:"proof,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignedRequest) Reset() {
+	*x = SignedRequest{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignedRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignedRequest) ProtoMessage() {}
+
+func (x *SignedRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignedRequest.ProtoReflect.Descriptor instead.
+func (*SignedRequest) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
+}
+
+func (x *SignedRequest) GetTenant() string {
+	if x != nil && x.Tenant != nil {
+		return *x.Tenant
+	}
+	return ""
+}
+
+func (x *SignedRequest) GetUser() string {
+	if x != nil && x.User != nil {
+		return *x.User
+	}
+	return ""
+}
+
+func (x *SignedRequest) GetProof() string {
+	if x != nil && x.Proof != nil {
+		return *x.Proof
+	}
+	return ""
+}
+
+type SecretKey struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Credential    *string                `protobuf:"bytes,400,opt,name=credential" json:"credential,omitempty"`
+	Key           *string                `protobuf:"bytes,401,opt,name=key" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SecretKey) Reset() {
+	*x = SecretKey{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SecretKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SecretKey) ProtoMessage() {}
+
+func (x *SecretKey) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SecretKey.ProtoReflect.Descriptor instead.
+func (*SecretKey) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
+}
+
+func (x *SecretKey) GetCredential() string {
+	if x != nil && x.Credential != nil {
+		return *x.Credential
+	}
+	return ""
+}
+
+func (x *SecretKey) GetKey() string {
+	if x != nil && x.Key != nil {
+		return *x.Key
+	}
+	return ""
+}
+
 type FeedRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Version       *uint64                `protobuf:"varint,1,opt,name=version" json:"version,omitempty"`
@@ -7086,7 +7362,7 @@ type FeedRequest struct {
 
 func (x *FeedRequest) Reset() {
 	*x = FeedRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7098,7 +7374,7 @@ func (x *FeedRequest) String() string {
 func (*FeedRequest) ProtoMessage() {}
 
 func (x *FeedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7111,7 +7387,7 @@ func (x *FeedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedRequest.ProtoReflect.Descriptor instead.
 func (*FeedRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *FeedRequest) GetVersion() uint64 {
@@ -7147,7 +7423,7 @@ type FeedResponse struct {
 
 func (x *FeedResponse) Reset() {
 	*x = FeedResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7159,7 +7435,7 @@ func (x *FeedResponse) String() string {
 func (*FeedResponse) ProtoMessage() {}
 
 func (x *FeedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7172,7 +7448,7 @@ func (x *FeedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedResponse.ProtoReflect.Descriptor instead.
 func (*FeedResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *FeedResponse) GetMembers() []*Member {
@@ -7212,7 +7488,7 @@ type MemberList struct {
 
 func (x *MemberList) Reset() {
 	*x = MemberList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7224,7 +7500,7 @@ func (x *MemberList) String() string {
 func (*MemberList) ProtoMessage() {}
 
 func (x *MemberList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7237,7 +7513,7 @@ func (x *MemberList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberList.ProtoReflect.Descriptor instead.
 func (*MemberList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *MemberList) GetMembers() []*Member {
@@ -7258,7 +7534,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7270,7 +7546,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7283,7 +7559,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Member) GetId() string {
@@ -7319,7 +7595,7 @@ type Leadership struct {
 
 func (x *Leadership) Reset() {
 	*x = Leadership{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7331,7 +7607,7 @@ func (x *Leadership) String() string {
 func (*Leadership) ProtoMessage() {}
 
 func (x *Leadership) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7344,7 +7620,7 @@ func (x *Leadership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leadership.ProtoReflect.Descriptor instead.
 func (*Leadership) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Leadership) GetLeader() string {
@@ -7388,7 +7664,7 @@ type Proposal struct {
 
 func (x *Proposal) Reset() {
 	*x = Proposal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7400,7 +7676,7 @@ func (x *Proposal) String() string {
 func (*Proposal) ProtoMessage() {}
 
 func (x *Proposal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7413,7 +7689,7 @@ func (x *Proposal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal.ProtoReflect.Descriptor instead.
 func (*Proposal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Proposal) GetRequestId() string {
@@ -7459,13 +7735,14 @@ type ClientCredential struct {
 	ClientKey      *string                `protobuf:"bytes,4,opt,name=client_key,json=clientKey" json:"client_key,omitempty"`
 	StaticPassword *string                `protobuf:"bytes,5,opt,name=static_password,json=staticPassword" json:"static_password,omitempty"`
 	Certificates   *string                `protobuf:"bytes,6,opt,name=certificates" json:"certificates,omitempty"`
+	Signature      *string                `protobuf:"bytes,400,opt,name=signature" json:"signature,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ClientCredential) Reset() {
 	*x = ClientCredential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7477,7 +7754,7 @@ func (x *ClientCredential) String() string {
 func (*ClientCredential) ProtoMessage() {}
 
 func (x *ClientCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7490,7 +7767,7 @@ func (x *ClientCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientCredential.ProtoReflect.Descriptor instead.
 func (*ClientCredential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ClientCredential) GetAddress() string {
@@ -7531,6 +7808,13 @@ func (x *ClientCredential) GetStaticPassword() string {
 func (x *ClientCredential) GetCertificates() string {
 	if x != nil && x.Certificates != nil {
 		return *x.Certificates
+	}
+	return ""
+}
+
+func (x *ClientCredential) GetSignature() string {
+	if x != nil && x.Signature != nil {
+		return *x.Signature
 	}
 	return ""
 }
@@ -7609,6 +7893,8 @@ type Command struct {
 	//	*Command_ReportMissingLogs
 	//	*Command_ReportLaterEpochs
 	//	*Command_RecordDelay
+	//	*Command_ChangeSqsQueue
+	//	*Command_EnableKeyPairs
 	Command       isCommand_Command `protobuf_oneof:"command"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7616,7 +7902,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7628,7 +7914,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7641,7 +7927,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Command) GetCommand() isCommand_Command {
@@ -8281,6 +8567,24 @@ func (x *Command) GetRecordDelay() *RecordDelay {
 	return nil
 }
 
+func (x *Command) GetChangeSqsQueue() *ChangeSQSQueue {
+	if x != nil {
+		if x, ok := x.Command.(*Command_ChangeSqsQueue); ok {
+			return x.ChangeSqsQueue
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetEnableKeyPairs() *EnableKeyPairs {
+	if x != nil {
+		if x, ok := x.Command.(*Command_EnableKeyPairs); ok {
+			return x.EnableKeyPairs
+		}
+	}
+	return nil
+}
+
 type isCommand_Command interface {
 	isCommand_Command()
 }
@@ -8565,6 +8869,14 @@ type Command_RecordDelay struct {
 	RecordDelay *RecordDelay `protobuf:"bytes,410,opt,name=record_delay,json=recordDelay,oneof"`
 }
 
+type Command_ChangeSqsQueue struct {
+	ChangeSqsQueue *ChangeSQSQueue `protobuf:"bytes,420,opt,name=change_sqs_queue,json=changeSqsQueue,oneof"`
+}
+
+type Command_EnableKeyPairs struct {
+	EnableKeyPairs *EnableKeyPairs `protobuf:"bytes,421,opt,name=enable_key_pairs,json=enableKeyPairs,oneof"`
+}
+
 func (*Command_AbandonShard) isCommand_Command() {}
 
 func (*Command_ActivateSigningKey) isCommand_Command() {}
@@ -8705,6 +9017,154 @@ func (*Command_ReportLaterEpochs) isCommand_Command() {}
 
 func (*Command_RecordDelay) isCommand_Command() {}
 
+func (*Command_ChangeSqsQueue) isCommand_Command() {}
+
+func (*Command_EnableKeyPairs) isCommand_Command() {}
+
+type ChangeSQSQueue struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Action           *uint32                `protobuf:"varint,400,opt,name=action" json:"action,omitempty"`
+	Topic            *NewTopic              `protobuf:"bytes,401,opt,name=topic" json:"topic,omitempty"`
+	Attributes       map[string]string      `protobuf:"bytes,402,rep,name=attributes" json:"attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Settings         []*ConfigChange        `protobuf:"bytes,403,rep,name=settings" json:"settings,omitempty"`
+	RetentionSeconds *int64                 `protobuf:"varint,404,opt,name=retention_seconds,json=retentionSeconds" json:"retention_seconds,omitempty"`
+	Author           *string                `protobuf:"bytes,405,opt,name=author" json:"author,omitempty"`
+	OptIn            []byte                 `protobuf:"bytes,406,opt,name=opt_in,json=optIn" json:"opt_in,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *ChangeSQSQueue) Reset() {
+	*x = ChangeSQSQueue{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeSQSQueue) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeSQSQueue) ProtoMessage() {}
+
+func (x *ChangeSQSQueue) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeSQSQueue.ProtoReflect.Descriptor instead.
+func (*ChangeSQSQueue) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
+}
+
+func (x *ChangeSQSQueue) GetAction() uint32 {
+	if x != nil && x.Action != nil {
+		return *x.Action
+	}
+	return 0
+}
+
+func (x *ChangeSQSQueue) GetTopic() *NewTopic {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
+}
+
+func (x *ChangeSQSQueue) GetAttributes() map[string]string {
+	if x != nil {
+		return x.Attributes
+	}
+	return nil
+}
+
+func (x *ChangeSQSQueue) GetSettings() []*ConfigChange {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *ChangeSQSQueue) GetRetentionSeconds() int64 {
+	if x != nil && x.RetentionSeconds != nil {
+		return *x.RetentionSeconds
+	}
+	return 0
+}
+
+func (x *ChangeSQSQueue) GetAuthor() string {
+	if x != nil && x.Author != nil {
+		return *x.Author
+	}
+	return ""
+}
+
+func (x *ChangeSQSQueue) GetOptIn() []byte {
+	if x != nil {
+		return x.OptIn
+	}
+	return nil
+}
+
+type EnableKeyPairs struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        *string                `protobuf:"bytes,400,opt,name=tenant" json:"tenant,omitempty"`
+	Key           *NewSigningKey         `protobuf:"bytes,401,opt,name=key" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EnableKeyPairs) Reset() {
+	*x = EnableKeyPairs{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EnableKeyPairs) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EnableKeyPairs) ProtoMessage() {}
+
+func (x *EnableKeyPairs) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EnableKeyPairs.ProtoReflect.Descriptor instead.
+func (*EnableKeyPairs) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
+}
+
+func (x *EnableKeyPairs) GetTenant() string {
+	if x != nil && x.Tenant != nil {
+		return *x.Tenant
+	}
+	return ""
+}
+
+func (x *EnableKeyPairs) GetKey() *NewSigningKey {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
 type AbandonShard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
@@ -8715,7 +9175,7 @@ type AbandonShard struct {
 
 func (x *AbandonShard) Reset() {
 	*x = AbandonShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8727,7 +9187,7 @@ func (x *AbandonShard) String() string {
 func (*AbandonShard) ProtoMessage() {}
 
 func (x *AbandonShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8740,7 +9200,7 @@ func (x *AbandonShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonShard.ProtoReflect.Descriptor instead.
 func (*AbandonShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *AbandonShard) GetTopic() []byte {
@@ -8767,7 +9227,7 @@ type ActivateSigningKey struct {
 
 func (x *ActivateSigningKey) Reset() {
 	*x = ActivateSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8779,7 +9239,7 @@ func (x *ActivateSigningKey) String() string {
 func (*ActivateSigningKey) ProtoMessage() {}
 
 func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8792,7 +9252,7 @@ func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateSigningKey.ProtoReflect.Descriptor instead.
 func (*ActivateSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *ActivateSigningKey) GetTenant() string {
@@ -8818,7 +9278,7 @@ type AllocateProducerIDs struct {
 
 func (x *AllocateProducerIDs) Reset() {
 	*x = AllocateProducerIDs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8830,7 +9290,7 @@ func (x *AllocateProducerIDs) String() string {
 func (*AllocateProducerIDs) ProtoMessage() {}
 
 func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8843,7 +9303,7 @@ func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocateProducerIDs.ProtoReflect.Descriptor instead.
 func (*AllocateProducerIDs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *AllocateProducerIDs) GetCount() int32 {
@@ -8869,7 +9329,7 @@ type AlterCredentials struct {
 
 func (x *AlterCredentials) Reset() {
 	*x = AlterCredentials{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8881,7 +9341,7 @@ func (x *AlterCredentials) String() string {
 func (*AlterCredentials) ProtoMessage() {}
 
 func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8894,7 +9354,7 @@ func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterCredentials.ProtoReflect.Descriptor instead.
 func (*AlterCredentials) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *AlterCredentials) GetTenant() string {
@@ -8963,7 +9423,7 @@ type AlterPartitions struct {
 
 func (x *AlterPartitions) Reset() {
 	*x = AlterPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8975,7 +9435,7 @@ func (x *AlterPartitions) String() string {
 func (*AlterPartitions) ProtoMessage() {}
 
 func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8988,7 +9448,7 @@ func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterPartitions.ProtoReflect.Descriptor instead.
 func (*AlterPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *AlterPartitions) GetBroker() int32 {
@@ -9015,7 +9475,7 @@ type ChangeACLs struct {
 
 func (x *ChangeACLs) Reset() {
 	*x = ChangeACLs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9027,7 +9487,7 @@ func (x *ChangeACLs) String() string {
 func (*ChangeACLs) ProtoMessage() {}
 
 func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9040,7 +9500,7 @@ func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeACLs.ProtoReflect.Descriptor instead.
 func (*ChangeACLs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *ChangeACLs) GetRemove() []*Policy {
@@ -9069,7 +9529,7 @@ type CreateLogin struct {
 
 func (x *CreateLogin) Reset() {
 	*x = CreateLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9081,7 +9541,7 @@ func (x *CreateLogin) String() string {
 func (*CreateLogin) ProtoMessage() {}
 
 func (x *CreateLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9094,7 +9554,7 @@ func (x *CreateLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLogin.ProtoReflect.Descriptor instead.
 func (*CreateLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *CreateLogin) GetLogin() *Login {
@@ -9136,7 +9596,7 @@ type CreateNamespace struct {
 
 func (x *CreateNamespace) Reset() {
 	*x = CreateNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9148,7 +9608,7 @@ func (x *CreateNamespace) String() string {
 func (*CreateNamespace) ProtoMessage() {}
 
 func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9161,7 +9621,7 @@ func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNamespace.ProtoReflect.Descriptor instead.
 func (*CreateNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *CreateNamespace) GetTenant() string {
@@ -9195,7 +9655,7 @@ type CreatePartitions struct {
 
 func (x *CreatePartitions) Reset() {
 	*x = CreatePartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9207,7 +9667,7 @@ func (x *CreatePartitions) String() string {
 func (*CreatePartitions) ProtoMessage() {}
 
 func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9220,7 +9680,7 @@ func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePartitions.ProtoReflect.Descriptor instead.
 func (*CreatePartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *CreatePartitions) GetTopics() []*NewPartitions {
@@ -9247,7 +9707,7 @@ type CreateResources struct {
 
 func (x *CreateResources) Reset() {
 	*x = CreateResources{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9259,7 +9719,7 @@ func (x *CreateResources) String() string {
 func (*CreateResources) ProtoMessage() {}
 
 func (x *CreateResources) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9272,7 +9732,7 @@ func (x *CreateResources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResources.ProtoReflect.Descriptor instead.
 func (*CreateResources) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *CreateResources) GetStreams() []*NewStream {
@@ -9298,7 +9758,7 @@ type CreateStreams struct {
 
 func (x *CreateStreams) Reset() {
 	*x = CreateStreams{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9310,7 +9770,7 @@ func (x *CreateStreams) String() string {
 func (*CreateStreams) ProtoMessage() {}
 
 func (x *CreateStreams) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9323,7 +9783,7 @@ func (x *CreateStreams) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreams.ProtoReflect.Descriptor instead.
 func (*CreateStreams) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *CreateStreams) GetStreams() []*NewStream {
@@ -9344,7 +9804,7 @@ type CreateTenant struct {
 
 func (x *CreateTenant) Reset() {
 	*x = CreateTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9356,7 +9816,7 @@ func (x *CreateTenant) String() string {
 func (*CreateTenant) ProtoMessage() {}
 
 func (x *CreateTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9369,7 +9829,7 @@ func (x *CreateTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenant.ProtoReflect.Descriptor instead.
 func (*CreateTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *CreateTenant) GetName() string {
@@ -9403,7 +9863,7 @@ type CreateTopics struct {
 
 func (x *CreateTopics) Reset() {
 	*x = CreateTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9415,7 +9875,7 @@ func (x *CreateTopics) String() string {
 func (*CreateTopics) ProtoMessage() {}
 
 func (x *CreateTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9428,7 +9888,7 @@ func (x *CreateTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTopics.ProtoReflect.Descriptor instead.
 func (*CreateTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *CreateTopics) GetTopics() []*NewTopic {
@@ -9458,7 +9918,7 @@ type CreateUser struct {
 
 func (x *CreateUser) Reset() {
 	*x = CreateUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9470,7 +9930,7 @@ func (x *CreateUser) String() string {
 func (*CreateUser) ProtoMessage() {}
 
 func (x *CreateUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9483,7 +9943,7 @@ func (x *CreateUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUser.ProtoReflect.Descriptor instead.
 func (*CreateUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *CreateUser) GetUser() *User {
@@ -9533,7 +9993,7 @@ type DeleteCache struct {
 
 func (x *DeleteCache) Reset() {
 	*x = DeleteCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9545,7 +10005,7 @@ func (x *DeleteCache) String() string {
 func (*DeleteCache) ProtoMessage() {}
 
 func (x *DeleteCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9558,7 +10018,7 @@ func (x *DeleteCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCache.ProtoReflect.Descriptor instead.
 func (*DeleteCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *DeleteCache) GetTenant() string {
@@ -9598,7 +10058,7 @@ type DeleteGrouping struct {
 
 func (x *DeleteGrouping) Reset() {
 	*x = DeleteGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9610,7 +10070,7 @@ func (x *DeleteGrouping) String() string {
 func (*DeleteGrouping) ProtoMessage() {}
 
 func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9623,7 +10083,7 @@ func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGrouping.ProtoReflect.Descriptor instead.
 func (*DeleteGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *DeleteGrouping) GetGrouping() *Grouping {
@@ -9643,7 +10103,7 @@ type DeleteIssuer struct {
 
 func (x *DeleteIssuer) Reset() {
 	*x = DeleteIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9655,7 +10115,7 @@ func (x *DeleteIssuer) String() string {
 func (*DeleteIssuer) ProtoMessage() {}
 
 func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9668,7 +10128,7 @@ func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteIssuer.ProtoReflect.Descriptor instead.
 func (*DeleteIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *DeleteIssuer) GetTenant() string {
@@ -9695,7 +10155,7 @@ type DeleteNamespace struct {
 
 func (x *DeleteNamespace) Reset() {
 	*x = DeleteNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9707,7 +10167,7 @@ func (x *DeleteNamespace) String() string {
 func (*DeleteNamespace) ProtoMessage() {}
 
 func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9720,7 +10180,7 @@ func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespace.ProtoReflect.Descriptor instead.
 func (*DeleteNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *DeleteNamespace) GetTenant() string {
@@ -9746,7 +10206,7 @@ type DeletePolicy struct {
 
 func (x *DeletePolicy) Reset() {
 	*x = DeletePolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9758,7 +10218,7 @@ func (x *DeletePolicy) String() string {
 func (*DeletePolicy) ProtoMessage() {}
 
 func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9771,7 +10231,7 @@ func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePolicy.ProtoReflect.Descriptor instead.
 func (*DeletePolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *DeletePolicy) GetPolicy() *Policy {
@@ -9790,7 +10250,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9802,7 +10262,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9815,7 +10275,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *DeleteTenant) GetName() string {
@@ -9834,7 +10294,7 @@ type DeleteTopics struct {
 
 func (x *DeleteTopics) Reset() {
 	*x = DeleteTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9846,7 +10306,7 @@ func (x *DeleteTopics) String() string {
 func (*DeleteTopics) ProtoMessage() {}
 
 func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9859,7 +10319,7 @@ func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTopics.ProtoReflect.Descriptor instead.
 func (*DeleteTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *DeleteTopics) GetTopics() []*TopicRef {
@@ -9879,7 +10339,7 @@ type DeleteUser struct {
 
 func (x *DeleteUser) Reset() {
 	*x = DeleteUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9891,7 +10351,7 @@ func (x *DeleteUser) String() string {
 func (*DeleteUser) ProtoMessage() {}
 
 func (x *DeleteUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9904,7 +10364,7 @@ func (x *DeleteUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUser.ProtoReflect.Descriptor instead.
 func (*DeleteUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *DeleteUser) GetTenant() string {
@@ -9931,7 +10391,7 @@ type DrainNode struct {
 
 func (x *DrainNode) Reset() {
 	*x = DrainNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9943,7 +10403,7 @@ func (x *DrainNode) String() string {
 func (*DrainNode) ProtoMessage() {}
 
 func (x *DrainNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9956,7 +10416,7 @@ func (x *DrainNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNode.ProtoReflect.Descriptor instead.
 func (*DrainNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *DrainNode) GetId() string {
@@ -9982,7 +10442,7 @@ type FinalizeFeature struct {
 
 func (x *FinalizeFeature) Reset() {
 	*x = FinalizeFeature{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9994,7 +10454,7 @@ func (x *FinalizeFeature) String() string {
 func (*FinalizeFeature) ProtoMessage() {}
 
 func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10007,7 +10467,7 @@ func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeFeature.ProtoReflect.Descriptor instead.
 func (*FinalizeFeature) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *FinalizeFeature) GetFeature() uint32 {
@@ -10026,7 +10486,7 @@ type FinalizeMetadataVersion struct {
 
 func (x *FinalizeMetadataVersion) Reset() {
 	*x = FinalizeMetadataVersion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10038,7 +10498,7 @@ func (x *FinalizeMetadataVersion) String() string {
 func (*FinalizeMetadataVersion) ProtoMessage() {}
 
 func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10051,7 +10511,7 @@ func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeMetadataVersion.ProtoReflect.Descriptor instead.
 func (*FinalizeMetadataVersion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *FinalizeMetadataVersion) GetVersion() uint32 {
@@ -10075,7 +10535,7 @@ type InitializeTenant struct {
 
 func (x *InitializeTenant) Reset() {
 	*x = InitializeTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10087,7 +10547,7 @@ func (x *InitializeTenant) String() string {
 func (*InitializeTenant) ProtoMessage() {}
 
 func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10100,7 +10560,7 @@ func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitializeTenant.ProtoReflect.Descriptor instead.
 func (*InitializeTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *InitializeTenant) GetName() string {
@@ -10155,7 +10615,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10167,7 +10627,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10180,7 +10640,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *MoveShards) GetMoves() []*ShardMove {
@@ -10206,7 +10666,7 @@ type PausePlacement struct {
 
 func (x *PausePlacement) Reset() {
 	*x = PausePlacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10218,7 +10678,7 @@ func (x *PausePlacement) String() string {
 func (*PausePlacement) ProtoMessage() {}
 
 func (x *PausePlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10231,7 +10691,7 @@ func (x *PausePlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausePlacement.ProtoReflect.Descriptor instead.
 func (*PausePlacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *PausePlacement) GetPaused() bool {
@@ -10252,7 +10712,7 @@ type PlaceCache struct {
 
 func (x *PlaceCache) Reset() {
 	*x = PlaceCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10264,7 +10724,7 @@ func (x *PlaceCache) String() string {
 func (*PlaceCache) ProtoMessage() {}
 
 func (x *PlaceCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10277,7 +10737,7 @@ func (x *PlaceCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceCache.ProtoReflect.Descriptor instead.
 func (*PlaceCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *PlaceCache) GetTenant() string {
@@ -10310,7 +10770,7 @@ type PutGrouping struct {
 
 func (x *PutGrouping) Reset() {
 	*x = PutGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10322,7 +10782,7 @@ func (x *PutGrouping) String() string {
 func (*PutGrouping) ProtoMessage() {}
 
 func (x *PutGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10335,7 +10795,7 @@ func (x *PutGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutGrouping.ProtoReflect.Descriptor instead.
 func (*PutGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *PutGrouping) GetGrouping() *Grouping {
@@ -10356,7 +10816,7 @@ type PutIssuer struct {
 
 func (x *PutIssuer) Reset() {
 	*x = PutIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10368,7 +10828,7 @@ func (x *PutIssuer) String() string {
 func (*PutIssuer) ProtoMessage() {}
 
 func (x *PutIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10381,7 +10841,7 @@ func (x *PutIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutIssuer.ProtoReflect.Descriptor instead.
 func (*PutIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *PutIssuer) GetTenant() string {
@@ -10414,7 +10874,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10426,7 +10886,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10439,7 +10899,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *PutPolicy) GetPolicy() *Policy {
@@ -10459,7 +10919,7 @@ type PutSigningKey struct {
 
 func (x *PutSigningKey) Reset() {
 	*x = PutSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10471,7 +10931,7 @@ func (x *PutSigningKey) String() string {
 func (*PutSigningKey) ProtoMessage() {}
 
 func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10484,7 +10944,7 @@ func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSigningKey.ProtoReflect.Descriptor instead.
 func (*PutSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *PutSigningKey) GetTenant() string {
@@ -10510,7 +10970,7 @@ type ReassignPartitions struct {
 
 func (x *ReassignPartitions) Reset() {
 	*x = ReassignPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10522,7 +10982,7 @@ func (x *ReassignPartitions) String() string {
 func (*ReassignPartitions) ProtoMessage() {}
 
 func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10535,7 +10995,7 @@ func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReassignPartitions.ProtoReflect.Descriptor instead.
 func (*ReassignPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{152}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *ReassignPartitions) GetChanges() []*Reassignment {
@@ -10559,7 +11019,7 @@ type RefreshLogin struct {
 
 func (x *RefreshLogin) Reset() {
 	*x = RefreshLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10571,7 +11031,7 @@ func (x *RefreshLogin) String() string {
 func (*RefreshLogin) ProtoMessage() {}
 
 func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10584,7 +11044,7 @@ func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshLogin.ProtoReflect.Descriptor instead.
 func (*RefreshLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{153}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *RefreshLogin) GetTenant() string {
@@ -10654,7 +11114,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10666,7 +11126,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10679,7 +11139,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{154}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *RegisterNode) GetId() string {
@@ -10812,7 +11272,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10824,7 +11284,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10837,7 +11297,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{155}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *RemoveNode) GetId() string {
@@ -10871,7 +11331,7 @@ type RevokeNode struct {
 
 func (x *RevokeNode) Reset() {
 	*x = RevokeNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10883,7 +11343,7 @@ func (x *RevokeNode) String() string {
 func (*RevokeNode) ProtoMessage() {}
 
 func (x *RevokeNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10896,7 +11356,7 @@ func (x *RevokeNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeNode.ProtoReflect.Descriptor instead.
 func (*RevokeNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{156}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *RevokeNode) GetId() string {
@@ -10923,7 +11383,7 @@ type ReportLostReplicas struct {
 
 func (x *ReportLostReplicas) Reset() {
 	*x = ReportLostReplicas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10935,7 +11395,7 @@ func (x *ReportLostReplicas) String() string {
 func (*ReportLostReplicas) ProtoMessage() {}
 
 func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10948,7 +11408,7 @@ func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLostReplicas.ProtoReflect.Descriptor instead.
 func (*ReportLostReplicas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{157}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *ReportLostReplicas) GetBroker() int32 {
@@ -10975,7 +11435,7 @@ type ReportMissingLogs struct {
 
 func (x *ReportMissingLogs) Reset() {
 	*x = ReportMissingLogs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10987,7 +11447,7 @@ func (x *ReportMissingLogs) String() string {
 func (*ReportMissingLogs) ProtoMessage() {}
 
 func (x *ReportMissingLogs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11000,7 +11460,7 @@ func (x *ReportMissingLogs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMissingLogs.ProtoReflect.Descriptor instead.
 func (*ReportMissingLogs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{158}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *ReportMissingLogs) GetBroker() int32 {
@@ -11027,7 +11487,7 @@ type MissingLog struct {
 
 func (x *MissingLog) Reset() {
 	*x = MissingLog{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11039,7 +11499,7 @@ func (x *MissingLog) String() string {
 func (*MissingLog) ProtoMessage() {}
 
 func (x *MissingLog) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11052,7 +11512,7 @@ func (x *MissingLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingLog.ProtoReflect.Descriptor instead.
 func (*MissingLog) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{159}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *MissingLog) GetShard() *ShardID {
@@ -11079,7 +11539,7 @@ type ReportLaterEpochs struct {
 
 func (x *ReportLaterEpochs) Reset() {
 	*x = ReportLaterEpochs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11091,7 +11551,7 @@ func (x *ReportLaterEpochs) String() string {
 func (*ReportLaterEpochs) ProtoMessage() {}
 
 func (x *ReportLaterEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11104,7 +11564,7 @@ func (x *ReportLaterEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLaterEpochs.ProtoReflect.Descriptor instead.
 func (*ReportLaterEpochs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{160}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *ReportLaterEpochs) GetBroker() int32 {
@@ -11131,7 +11591,7 @@ type LaterEpoch struct {
 
 func (x *LaterEpoch) Reset() {
 	*x = LaterEpoch{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11143,7 +11603,7 @@ func (x *LaterEpoch) String() string {
 func (*LaterEpoch) ProtoMessage() {}
 
 func (x *LaterEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11156,7 +11616,7 @@ func (x *LaterEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaterEpoch.ProtoReflect.Descriptor instead.
 func (*LaterEpoch) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{161}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *LaterEpoch) GetShard() *ShardID {
@@ -11183,7 +11643,7 @@ type RetireSigningKey struct {
 
 func (x *RetireSigningKey) Reset() {
 	*x = RetireSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11195,7 +11655,7 @@ func (x *RetireSigningKey) String() string {
 func (*RetireSigningKey) ProtoMessage() {}
 
 func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11208,7 +11668,7 @@ func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireSigningKey.ProtoReflect.Descriptor instead.
 func (*RetireSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{162}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *RetireSigningKey) GetTenant() string {
@@ -11234,7 +11694,7 @@ type RevokePrincipal struct {
 
 func (x *RevokePrincipal) Reset() {
 	*x = RevokePrincipal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11246,7 +11706,7 @@ func (x *RevokePrincipal) String() string {
 func (*RevokePrincipal) ProtoMessage() {}
 
 func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11259,7 +11719,7 @@ func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokePrincipal.ProtoReflect.Descriptor instead.
 func (*RevokePrincipal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{163}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *RevokePrincipal) GetRevocation() *Revocation {
@@ -11279,7 +11739,7 @@ type SetClientQuotas struct {
 
 func (x *SetClientQuotas) Reset() {
 	*x = SetClientQuotas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11291,7 +11751,7 @@ func (x *SetClientQuotas) String() string {
 func (*SetClientQuotas) ProtoMessage() {}
 
 func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11304,7 +11764,7 @@ func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClientQuotas.ProtoReflect.Descriptor instead.
 func (*SetClientQuotas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{164}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *SetClientQuotas) GetChanges() []*QuotaChange {
@@ -11335,7 +11795,7 @@ type SetGroupConfig struct {
 
 func (x *SetGroupConfig) Reset() {
 	*x = SetGroupConfig{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11347,7 +11807,7 @@ func (x *SetGroupConfig) String() string {
 func (*SetGroupConfig) ProtoMessage() {}
 
 func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11360,7 +11820,7 @@ func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGroupConfig.ProtoReflect.Descriptor instead.
 func (*SetGroupConfig) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *SetGroupConfig) GetTenant() string {
@@ -11416,7 +11876,7 @@ type DeadLetterGrant struct {
 
 func (x *DeadLetterGrant) Reset() {
 	*x = DeadLetterGrant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11428,7 +11888,7 @@ func (x *DeadLetterGrant) String() string {
 func (*DeadLetterGrant) ProtoMessage() {}
 
 func (x *DeadLetterGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11441,7 +11901,7 @@ func (x *DeadLetterGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterGrant.ProtoReflect.Descriptor instead.
 func (*DeadLetterGrant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{166}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *DeadLetterGrant) GetTopic() string {
@@ -11475,7 +11935,7 @@ type SetNodeSettings struct {
 
 func (x *SetNodeSettings) Reset() {
 	*x = SetNodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11487,7 +11947,7 @@ func (x *SetNodeSettings) String() string {
 func (*SetNodeSettings) ProtoMessage() {}
 
 func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11500,7 +11960,7 @@ func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeSettings.ProtoReflect.Descriptor instead.
 func (*SetNodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *SetNodeSettings) GetId() string {
@@ -11532,7 +11992,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11544,7 +12004,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11557,7 +12017,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *SetQuota) GetScope() *Scope {
@@ -11619,7 +12079,7 @@ type SetTopicConfigs struct {
 
 func (x *SetTopicConfigs) Reset() {
 	*x = SetTopicConfigs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11631,7 +12091,7 @@ func (x *SetTopicConfigs) String() string {
 func (*SetTopicConfigs) ProtoMessage() {}
 
 func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11644,7 +12104,7 @@ func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicConfigs.ProtoReflect.Descriptor instead.
 func (*SetTopicConfigs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *SetTopicConfigs) GetTopics() []*TopicConfigChange {
@@ -11672,7 +12132,7 @@ type SetTopicDefaults struct {
 
 func (x *SetTopicDefaults) Reset() {
 	*x = SetTopicDefaults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11684,7 +12144,7 @@ func (x *SetTopicDefaults) String() string {
 func (*SetTopicDefaults) ProtoMessage() {}
 
 func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11697,7 +12157,7 @@ func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicDefaults.ProtoReflect.Descriptor instead.
 func (*SetTopicDefaults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{170}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *SetTopicDefaults) GetChanges() []*ConfigChange {
@@ -11730,7 +12190,7 @@ type StartRebalance struct {
 
 func (x *StartRebalance) Reset() {
 	*x = StartRebalance{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11742,7 +12202,7 @@ func (x *StartRebalance) String() string {
 func (*StartRebalance) ProtoMessage() {}
 
 func (x *StartRebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11755,7 +12215,7 @@ func (x *StartRebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRebalance.ProtoReflect.Descriptor instead.
 func (*StartRebalance) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{171}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *StartRebalance) GetUnpin() bool {
@@ -11776,7 +12236,7 @@ type StopNode struct {
 
 func (x *StopNode) Reset() {
 	*x = StopNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11788,7 +12248,7 @@ func (x *StopNode) String() string {
 func (*StopNode) ProtoMessage() {}
 
 func (x *StopNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11801,7 +12261,7 @@ func (x *StopNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopNode.ProtoReflect.Descriptor instead.
 func (*StopNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{172}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *StopNode) GetBroker() int32 {
@@ -11835,7 +12295,7 @@ type ThrottleMoves struct {
 
 func (x *ThrottleMoves) Reset() {
 	*x = ThrottleMoves{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11847,7 +12307,7 @@ func (x *ThrottleMoves) String() string {
 func (*ThrottleMoves) ProtoMessage() {}
 
 func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11860,7 +12320,7 @@ func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleMoves.ProtoReflect.Descriptor instead.
 func (*ThrottleMoves) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{173}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *ThrottleMoves) GetBytesPerSecond() int64 {
@@ -11888,7 +12348,7 @@ type ThrottleNode struct {
 
 func (x *ThrottleNode) Reset() {
 	*x = ThrottleNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11900,7 +12360,7 @@ func (x *ThrottleNode) String() string {
 func (*ThrottleNode) ProtoMessage() {}
 
 func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11913,7 +12373,7 @@ func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleNode.ProtoReflect.Descriptor instead.
 func (*ThrottleNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{174}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *ThrottleNode) GetBroker() int32 {
@@ -11951,7 +12411,7 @@ type UpdateCache struct {
 
 func (x *UpdateCache) Reset() {
 	*x = UpdateCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11963,7 +12423,7 @@ func (x *UpdateCache) String() string {
 func (*UpdateCache) ProtoMessage() {}
 
 func (x *UpdateCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11976,7 +12436,7 @@ func (x *UpdateCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateCache.ProtoReflect.Descriptor instead.
 func (*UpdateCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{175}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *UpdateCache) GetTenant() string {
@@ -12036,7 +12496,7 @@ type UpdateStream struct {
 
 func (x *UpdateStream) Reset() {
 	*x = UpdateStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12048,7 +12508,7 @@ func (x *UpdateStream) String() string {
 func (*UpdateStream) ProtoMessage() {}
 
 func (x *UpdateStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12061,7 +12521,7 @@ func (x *UpdateStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStream.ProtoReflect.Descriptor instead.
 func (*UpdateStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{176}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *UpdateStream) GetStream() *TopicRef {
@@ -12128,7 +12588,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12140,7 +12600,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12153,7 +12613,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{177}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *Credential) GetId() string {
@@ -12224,7 +12684,7 @@ type PartitionChange struct {
 
 func (x *PartitionChange) Reset() {
 	*x = PartitionChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12236,7 +12696,7 @@ func (x *PartitionChange) String() string {
 func (*PartitionChange) ProtoMessage() {}
 
 func (x *PartitionChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12249,7 +12709,7 @@ func (x *PartitionChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionChange.ProtoReflect.Descriptor instead.
 func (*PartitionChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{178}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *PartitionChange) GetTopic() []byte {
@@ -12346,7 +12806,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12358,7 +12818,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12371,7 +12831,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *Login) GetTenant() string {
@@ -12448,7 +12908,7 @@ type NewPartitions struct {
 
 func (x *NewPartitions) Reset() {
 	*x = NewPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12460,7 +12920,7 @@ func (x *NewPartitions) String() string {
 func (*NewPartitions) ProtoMessage() {}
 
 func (x *NewPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12473,7 +12933,7 @@ func (x *NewPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewPartitions.ProtoReflect.Descriptor instead.
 func (*NewPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{180}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *NewPartitions) GetTopic() *TopicRef {
@@ -12515,7 +12975,7 @@ type NewStream struct {
 
 func (x *NewStream) Reset() {
 	*x = NewStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12527,7 +12987,7 @@ func (x *NewStream) String() string {
 func (*NewStream) ProtoMessage() {}
 
 func (x *NewStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12540,7 +13000,7 @@ func (x *NewStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewStream.ProtoReflect.Descriptor instead.
 func (*NewStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{181}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *NewStream) GetTopicRef() *TopicRef {
@@ -12629,7 +13089,7 @@ type NewCache struct {
 
 func (x *NewCache) Reset() {
 	*x = NewCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12641,7 +13101,7 @@ func (x *NewCache) String() string {
 func (*NewCache) ProtoMessage() {}
 
 func (x *NewCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12654,7 +13114,7 @@ func (x *NewCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCache.ProtoReflect.Descriptor instead.
 func (*NewCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{182}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *NewCache) GetTopicRef() *TopicRef {
@@ -12723,7 +13183,7 @@ type NewSigningKey struct {
 
 func (x *NewSigningKey) Reset() {
 	*x = NewSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12735,7 +13195,7 @@ func (x *NewSigningKey) String() string {
 func (*NewSigningKey) ProtoMessage() {}
 
 func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12748,7 +13208,7 @@ func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSigningKey.ProtoReflect.Descriptor instead.
 func (*NewSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{183}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *NewSigningKey) GetId() string {
@@ -12786,7 +13246,7 @@ type NewTopic struct {
 
 func (x *NewTopic) Reset() {
 	*x = NewTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12798,7 +13258,7 @@ func (x *NewTopic) String() string {
 func (*NewTopic) ProtoMessage() {}
 
 func (x *NewTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12811,7 +13271,7 @@ func (x *NewTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewTopic.ProtoReflect.Descriptor instead.
 func (*NewTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{184}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *NewTopic) GetId() []byte {
@@ -12916,7 +13376,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12928,7 +13388,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12941,7 +13401,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{185}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *User) GetTenant() string {
@@ -12977,7 +13437,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12989,7 +13449,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13002,7 +13462,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{186}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *Policy) GetTenant() string {
@@ -13044,7 +13504,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13056,7 +13516,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13069,7 +13529,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{187}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -13105,7 +13565,7 @@ type TopicRef struct {
 
 func (x *TopicRef) Reset() {
 	*x = TopicRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13117,7 +13577,7 @@ func (x *TopicRef) String() string {
 func (*TopicRef) ProtoMessage() {}
 
 func (x *TopicRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13130,7 +13590,7 @@ func (x *TopicRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRef.ProtoReflect.Descriptor instead.
 func (*TopicRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{188}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *TopicRef) GetId() []byte {
@@ -13178,7 +13638,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13190,7 +13650,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13203,7 +13663,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{189}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *Issuer) GetUrl() string {
@@ -13283,7 +13743,7 @@ type ShardMove struct {
 
 func (x *ShardMove) Reset() {
 	*x = ShardMove{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13295,7 +13755,7 @@ func (x *ShardMove) String() string {
 func (*ShardMove) ProtoMessage() {}
 
 func (x *ShardMove) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13308,7 +13768,7 @@ func (x *ShardMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMove.ProtoReflect.Descriptor instead.
 func (*ShardMove) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{190}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *ShardMove) GetTopic() []byte {
@@ -13363,7 +13823,7 @@ type MoveLimits struct {
 
 func (x *MoveLimits) Reset() {
 	*x = MoveLimits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13375,7 +13835,7 @@ func (x *MoveLimits) String() string {
 func (*MoveLimits) ProtoMessage() {}
 
 func (x *MoveLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13388,7 +13848,7 @@ func (x *MoveLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLimits.ProtoReflect.Descriptor instead.
 func (*MoveLimits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{191}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *MoveLimits) GetCluster() int64 {
@@ -13416,7 +13876,7 @@ type Reassignment struct {
 
 func (x *Reassignment) Reset() {
 	*x = Reassignment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13428,7 +13888,7 @@ func (x *Reassignment) String() string {
 func (*Reassignment) ProtoMessage() {}
 
 func (x *Reassignment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13441,7 +13901,7 @@ func (x *Reassignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reassignment.ProtoReflect.Descriptor instead.
 func (*Reassignment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{192}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *Reassignment) GetTopic() []byte {
@@ -13477,7 +13937,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13489,7 +13949,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13502,7 +13962,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{193}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *Revocation) GetTenant() string {
@@ -13543,7 +14003,7 @@ type QuotaChange struct {
 
 func (x *QuotaChange) Reset() {
 	*x = QuotaChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13555,7 +14015,7 @@ func (x *QuotaChange) String() string {
 func (*QuotaChange) ProtoMessage() {}
 
 func (x *QuotaChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13568,7 +14028,7 @@ func (x *QuotaChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaChange.ProtoReflect.Descriptor instead.
 func (*QuotaChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{194}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *QuotaChange) GetEntity() *QuotaEntity {
@@ -13596,7 +14056,7 @@ type ConfigChange struct {
 
 func (x *ConfigChange) Reset() {
 	*x = ConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13608,7 +14068,7 @@ func (x *ConfigChange) String() string {
 func (*ConfigChange) ProtoMessage() {}
 
 func (x *ConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13621,7 +14081,7 @@ func (x *ConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigChange.ProtoReflect.Descriptor instead.
 func (*ConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{195}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *ConfigChange) GetName() string {
@@ -13656,7 +14116,7 @@ type NodeSettings struct {
 
 func (x *NodeSettings) Reset() {
 	*x = NodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13668,7 +14128,7 @@ func (x *NodeSettings) String() string {
 func (*NodeSettings) ProtoMessage() {}
 
 func (x *NodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13681,7 +14141,7 @@ func (x *NodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSettings.ProtoReflect.Descriptor instead.
 func (*NodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{196}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *NodeSettings) GetRetentionMs() int64 {
@@ -13715,7 +14175,7 @@ type Scope struct {
 
 func (x *Scope) Reset() {
 	*x = Scope{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13727,7 +14187,7 @@ func (x *Scope) String() string {
 func (*Scope) ProtoMessage() {}
 
 func (x *Scope) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13740,7 +14200,7 @@ func (x *Scope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scope.ProtoReflect.Descriptor instead.
 func (*Scope) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{197}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *Scope) GetTenant() string {
@@ -13768,7 +14228,7 @@ type TopicConfigChange struct {
 
 func (x *TopicConfigChange) Reset() {
 	*x = TopicConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13780,7 +14240,7 @@ func (x *TopicConfigChange) String() string {
 func (*TopicConfigChange) ProtoMessage() {}
 
 func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13793,7 +14253,7 @@ func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicConfigChange.ProtoReflect.Descriptor instead.
 func (*TopicConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{198}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *TopicConfigChange) GetTopic() *TopicRef {
@@ -13827,7 +14287,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13839,7 +14299,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13852,7 +14312,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{199}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *Retention) GetMs() int64 {
@@ -13883,7 +14343,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13895,7 +14355,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13908,7 +14368,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{200}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *Result) GetVersion() uint64 {
@@ -13964,7 +14424,7 @@ type QuotaEntity struct {
 
 func (x *QuotaEntity) Reset() {
 	*x = QuotaEntity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13976,7 +14436,7 @@ func (x *QuotaEntity) String() string {
 func (*QuotaEntity) ProtoMessage() {}
 
 func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13989,7 +14449,7 @@ func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaEntity.ProtoReflect.Descriptor instead.
 func (*QuotaEntity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{201}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *QuotaEntity) GetTenant() string {
@@ -14023,7 +14483,7 @@ type RateChange struct {
 
 func (x *RateChange) Reset() {
 	*x = RateChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14035,7 +14495,7 @@ func (x *RateChange) String() string {
 func (*RateChange) ProtoMessage() {}
 
 func (x *RateChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14048,7 +14508,7 @@ func (x *RateChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateChange.ProtoReflect.Descriptor instead.
 func (*RateChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{202}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *RateChange) GetRate() uint32 {
@@ -14077,7 +14537,7 @@ type ItemResult struct {
 
 func (x *ItemResult) Reset() {
 	*x = ItemResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14089,7 +14549,7 @@ func (x *ItemResult) String() string {
 func (*ItemResult) ProtoMessage() {}
 
 func (x *ItemResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14102,7 +14562,7 @@ func (x *ItemResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemResult.ProtoReflect.Descriptor instead.
 func (*ItemResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{203}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *ItemResult) GetErr() *Error {
@@ -14165,7 +14625,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14177,7 +14637,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14190,7 +14650,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{204}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *Node) GetId() string {
@@ -14371,7 +14831,7 @@ type QuotaName struct {
 
 func (x *QuotaName) Reset() {
 	*x = QuotaName{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14383,7 +14843,7 @@ func (x *QuotaName) String() string {
 func (*QuotaName) ProtoMessage() {}
 
 func (x *QuotaName) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14396,7 +14856,7 @@ func (x *QuotaName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaName.ProtoReflect.Descriptor instead.
 func (*QuotaName) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{205}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *QuotaName) GetKind() uint32 {
@@ -14436,7 +14896,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14448,7 +14908,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14461,7 +14921,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{206}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *Topic) GetId() []byte {
@@ -14587,7 +15047,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14599,7 +15059,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14612,7 +15072,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{207}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *Cache) GetId() []byte {
@@ -14699,7 +15159,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14711,7 +15171,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14724,7 +15184,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{208}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *Partition) GetLeader() int32 {
@@ -14788,7 +15248,7 @@ type Transient struct {
 
 func (x *Transient) Reset() {
 	*x = Transient{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14800,7 +15260,7 @@ func (x *Transient) String() string {
 func (*Transient) ProtoMessage() {}
 
 func (x *Transient) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14813,7 +15273,7 @@ func (x *Transient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transient.ProtoReflect.Descriptor instead.
 func (*Transient) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{209}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *Transient) GetTarget() []int32 {
@@ -14904,7 +15364,7 @@ type Replacement struct {
 
 func (x *Replacement) Reset() {
 	*x = Replacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14916,7 +15376,7 @@ func (x *Replacement) String() string {
 func (*Replacement) ProtoMessage() {}
 
 func (x *Replacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14929,7 +15389,7 @@ func (x *Replacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replacement.ProtoReflect.Descriptor instead.
 func (*Replacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{210}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *Replacement) GetBroker() int32 {
@@ -14964,7 +15424,7 @@ type MirrorReport struct {
 
 func (x *MirrorReport) Reset() {
 	*x = MirrorReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14976,7 +15436,7 @@ func (x *MirrorReport) String() string {
 func (*MirrorReport) ProtoMessage() {}
 
 func (x *MirrorReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14989,7 +15449,7 @@ func (x *MirrorReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorReport.ProtoReflect.Descriptor instead.
 func (*MirrorReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{211}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *MirrorReport) GetShards() []*MirrorShardStatus {
@@ -15027,7 +15487,7 @@ type WaitingGroup struct {
 
 func (x *WaitingGroup) Reset() {
 	*x = WaitingGroup{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15039,7 +15499,7 @@ func (x *WaitingGroup) String() string {
 func (*WaitingGroup) ProtoMessage() {}
 
 func (x *WaitingGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15052,7 +15512,7 @@ func (x *WaitingGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitingGroup.ProtoReflect.Descriptor instead.
 func (*WaitingGroup) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{212}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *WaitingGroup) GetMirror() string {
@@ -15113,7 +15573,7 @@ type CopiedGroup struct {
 
 func (x *CopiedGroup) Reset() {
 	*x = CopiedGroup{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15125,7 +15585,7 @@ func (x *CopiedGroup) String() string {
 func (*CopiedGroup) ProtoMessage() {}
 
 func (x *CopiedGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15138,7 +15598,7 @@ func (x *CopiedGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroup.ProtoReflect.Descriptor instead.
 func (*CopiedGroup) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{213}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *CopiedGroup) GetTenant() string {
@@ -15208,7 +15668,7 @@ type CopyResult struct {
 
 func (x *CopyResult) Reset() {
 	*x = CopyResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15220,7 +15680,7 @@ func (x *CopyResult) String() string {
 func (*CopyResult) ProtoMessage() {}
 
 func (x *CopyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15233,7 +15693,7 @@ func (x *CopyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyResult.ProtoReflect.Descriptor instead.
 func (*CopyResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{214}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *CopyResult) GetFollowed() int64 {
@@ -15267,7 +15727,7 @@ type CopiedGroupsQuery struct {
 
 func (x *CopiedGroupsQuery) Reset() {
 	*x = CopiedGroupsQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15279,7 +15739,7 @@ func (x *CopiedGroupsQuery) String() string {
 func (*CopiedGroupsQuery) ProtoMessage() {}
 
 func (x *CopiedGroupsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15292,7 +15752,7 @@ func (x *CopiedGroupsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroupsQuery.ProtoReflect.Descriptor instead.
 func (*CopiedGroupsQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{215}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *CopiedGroupsQuery) GetTenant() string {
@@ -15318,7 +15778,7 @@ type CopiedGroupList struct {
 
 func (x *CopiedGroupList) Reset() {
 	*x = CopiedGroupList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15330,7 +15790,7 @@ func (x *CopiedGroupList) String() string {
 func (*CopiedGroupList) ProtoMessage() {}
 
 func (x *CopiedGroupList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15343,7 +15803,7 @@ func (x *CopiedGroupList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroupList.ProtoReflect.Descriptor instead.
 func (*CopiedGroupList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{216}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{223}
 }
 
 func (x *CopiedGroupList) GetGroups() []*CopiedGroupTopics {
@@ -15365,7 +15825,7 @@ type CopiedGroupTopics struct {
 
 func (x *CopiedGroupTopics) Reset() {
 	*x = CopiedGroupTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15377,7 +15837,7 @@ func (x *CopiedGroupTopics) String() string {
 func (*CopiedGroupTopics) ProtoMessage() {}
 
 func (x *CopiedGroupTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15390,7 +15850,7 @@ func (x *CopiedGroupTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroupTopics.ProtoReflect.Descriptor instead.
 func (*CopiedGroupTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{217}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *CopiedGroupTopics) GetName() string {
@@ -15430,7 +15890,7 @@ type QueueFollowResult struct {
 
 func (x *QueueFollowResult) Reset() {
 	*x = QueueFollowResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15442,7 +15902,7 @@ func (x *QueueFollowResult) String() string {
 func (*QueueFollowResult) ProtoMessage() {}
 
 func (x *QueueFollowResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15455,7 +15915,7 @@ func (x *QueueFollowResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueFollowResult.ProtoReflect.Descriptor instead.
 func (*QueueFollowResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{218}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *QueueFollowResult) GetIsLocal() bool {
@@ -15475,7 +15935,7 @@ type WrittenTopic struct {
 
 func (x *WrittenTopic) Reset() {
 	*x = WrittenTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15487,7 +15947,7 @@ func (x *WrittenTopic) String() string {
 func (*WrittenTopic) ProtoMessage() {}
 
 func (x *WrittenTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15500,7 +15960,7 @@ func (x *WrittenTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WrittenTopic.ProtoReflect.Descriptor instead.
 func (*WrittenTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{219}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *WrittenTopic) GetTopic() string {
@@ -15528,7 +15988,7 @@ type CopiedOffset struct {
 
 func (x *CopiedOffset) Reset() {
 	*x = CopiedOffset{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15540,7 +16000,7 @@ func (x *CopiedOffset) String() string {
 func (*CopiedOffset) ProtoMessage() {}
 
 func (x *CopiedOffset) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15553,7 +16013,7 @@ func (x *CopiedOffset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedOffset.ProtoReflect.Descriptor instead.
 func (*CopiedOffset) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{220}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *CopiedOffset) GetShard() *ShardID {
@@ -15589,7 +16049,7 @@ type AppliedSnapshot struct {
 
 func (x *AppliedSnapshot) Reset() {
 	*x = AppliedSnapshot{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15601,7 +16061,7 @@ func (x *AppliedSnapshot) String() string {
 func (*AppliedSnapshot) ProtoMessage() {}
 
 func (x *AppliedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15614,7 +16074,7 @@ func (x *AppliedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedSnapshot.ProtoReflect.Descriptor instead.
 func (*AppliedSnapshot) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{221}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *AppliedSnapshot) GetAdmit() []*WaitingGroup {
@@ -15664,7 +16124,7 @@ type MirrorShardStatus struct {
 
 func (x *MirrorShardStatus) Reset() {
 	*x = MirrorShardStatus{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15676,7 +16136,7 @@ func (x *MirrorShardStatus) String() string {
 func (*MirrorShardStatus) ProtoMessage() {}
 
 func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15689,7 +16149,7 @@ func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorShardStatus.ProtoReflect.Descriptor instead.
 func (*MirrorShardStatus) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{222}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *MirrorShardStatus) GetShard() *ShardID {
@@ -15807,7 +16267,7 @@ type MirrorDiscovery struct {
 
 func (x *MirrorDiscovery) Reset() {
 	*x = MirrorDiscovery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15819,7 +16279,7 @@ func (x *MirrorDiscovery) String() string {
 func (*MirrorDiscovery) ProtoMessage() {}
 
 func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15832,7 +16292,7 @@ func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorDiscovery.ProtoReflect.Descriptor instead.
 func (*MirrorDiscovery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{223}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *MirrorDiscovery) GetMirror() string {
@@ -16058,7 +16518,7 @@ type MirrorSchedules struct {
 
 func (x *MirrorSchedules) Reset() {
 	*x = MirrorSchedules{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16070,7 +16530,7 @@ func (x *MirrorSchedules) String() string {
 func (*MirrorSchedules) ProtoMessage() {}
 
 func (x *MirrorSchedules) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16083,7 +16543,7 @@ func (x *MirrorSchedules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSchedules.ProtoReflect.Descriptor instead.
 func (*MirrorSchedules) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{224}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *MirrorSchedules) GetTopic() string {
@@ -16132,7 +16592,7 @@ type MirrorNote struct {
 
 func (x *MirrorNote) Reset() {
 	*x = MirrorNote{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16144,7 +16604,7 @@ func (x *MirrorNote) String() string {
 func (*MirrorNote) ProtoMessage() {}
 
 func (x *MirrorNote) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16157,7 +16617,7 @@ func (x *MirrorNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorNote.ProtoReflect.Descriptor instead.
 func (*MirrorNote) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{225}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *MirrorNote) GetTopic() string {
@@ -16192,7 +16652,7 @@ type MirrorSkipped struct {
 
 func (x *MirrorSkipped) Reset() {
 	*x = MirrorSkipped{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16204,7 +16664,7 @@ func (x *MirrorSkipped) String() string {
 func (*MirrorSkipped) ProtoMessage() {}
 
 func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16217,7 +16677,7 @@ func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSkipped.ProtoReflect.Descriptor instead.
 func (*MirrorSkipped) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{226}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *MirrorSkipped) GetTopic() string {
@@ -16252,7 +16712,7 @@ type PutMirror struct {
 
 func (x *PutMirror) Reset() {
 	*x = PutMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16264,7 +16724,7 @@ func (x *PutMirror) String() string {
 func (*PutMirror) ProtoMessage() {}
 
 func (x *PutMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16277,7 +16737,7 @@ func (x *PutMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutMirror.ProtoReflect.Descriptor instead.
 func (*PutMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{227}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *PutMirror) GetMirror() *Mirror {
@@ -16314,7 +16774,7 @@ type StopMirror struct {
 
 func (x *StopMirror) Reset() {
 	*x = StopMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16326,7 +16786,7 @@ func (x *StopMirror) String() string {
 func (*StopMirror) ProtoMessage() {}
 
 func (x *StopMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16339,7 +16799,7 @@ func (x *StopMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopMirror.ProtoReflect.Descriptor instead.
 func (*StopMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{228}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *StopMirror) GetName() string {
@@ -16386,7 +16846,7 @@ type CancelPromotion struct {
 
 func (x *CancelPromotion) Reset() {
 	*x = CancelPromotion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16398,7 +16858,7 @@ func (x *CancelPromotion) String() string {
 func (*CancelPromotion) ProtoMessage() {}
 
 func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16411,7 +16871,7 @@ func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelPromotion.ProtoReflect.Descriptor instead.
 func (*CancelPromotion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{229}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *CancelPromotion) GetName() string {
@@ -16433,7 +16893,7 @@ type EndPromotion struct {
 
 func (x *EndPromotion) Reset() {
 	*x = EndPromotion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16445,7 +16905,7 @@ func (x *EndPromotion) String() string {
 func (*EndPromotion) ProtoMessage() {}
 
 func (x *EndPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16458,7 +16918,7 @@ func (x *EndPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndPromotion.ProtoReflect.Descriptor instead.
 func (*EndPromotion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{230}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{237}
 }
 
 func (x *EndPromotion) GetName() string {
@@ -16499,7 +16959,7 @@ type EndSchemaImport struct {
 
 func (x *EndSchemaImport) Reset() {
 	*x = EndSchemaImport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16511,7 +16971,7 @@ func (x *EndSchemaImport) String() string {
 func (*EndSchemaImport) ProtoMessage() {}
 
 func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16524,7 +16984,7 @@ func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndSchemaImport.ProtoReflect.Descriptor instead.
 func (*EndSchemaImport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{231}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *EndSchemaImport) GetName() string {
@@ -16556,7 +17016,7 @@ type Cutover struct {
 
 func (x *Cutover) Reset() {
 	*x = Cutover{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16568,7 +17028,7 @@ func (x *Cutover) String() string {
 func (*Cutover) ProtoMessage() {}
 
 func (x *Cutover) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16581,7 +17041,7 @@ func (x *Cutover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cutover.ProtoReflect.Descriptor instead.
 func (*Cutover) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{232}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *Cutover) GetPromoteByMs() int64 {
@@ -16644,7 +17104,7 @@ type MirrorRegistry struct {
 
 func (x *MirrorRegistry) Reset() {
 	*x = MirrorRegistry{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16656,7 +17116,7 @@ func (x *MirrorRegistry) String() string {
 func (*MirrorRegistry) ProtoMessage() {}
 
 func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16669,7 +17129,7 @@ func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorRegistry.ProtoReflect.Descriptor instead.
 func (*MirrorRegistry) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{233}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *MirrorRegistry) GetUrl() string {
@@ -16717,7 +17177,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16729,7 +17189,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16742,7 +17202,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{234}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *Mirror) GetName() string {
@@ -16876,7 +17336,7 @@ type MirrorSource struct {
 
 func (x *MirrorSource) Reset() {
 	*x = MirrorSource{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16888,7 +17348,7 @@ func (x *MirrorSource) String() string {
 func (*MirrorSource) ProtoMessage() {}
 
 func (x *MirrorSource) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16901,7 +17361,7 @@ func (x *MirrorSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSource.ProtoReflect.Descriptor instead.
 func (*MirrorSource) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{235}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *MirrorSource) GetAddrs() []string {
@@ -16991,7 +17451,7 @@ type PauseMirror struct {
 
 func (x *PauseMirror) Reset() {
 	*x = PauseMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17003,7 +17463,7 @@ func (x *PauseMirror) String() string {
 func (*PauseMirror) ProtoMessage() {}
 
 func (x *PauseMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17016,7 +17476,7 @@ func (x *PauseMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseMirror.ProtoReflect.Descriptor instead.
 func (*PauseMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{236}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{243}
 }
 
 func (x *PauseMirror) GetName() string {
@@ -17044,7 +17504,7 @@ type DeleteMirror struct {
 
 func (x *DeleteMirror) Reset() {
 	*x = DeleteMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17056,7 +17516,7 @@ func (x *DeleteMirror) String() string {
 func (*DeleteMirror) ProtoMessage() {}
 
 func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17069,7 +17529,7 @@ func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMirror.ProtoReflect.Descriptor instead.
 func (*DeleteMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{237}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{244}
 }
 
 func (x *DeleteMirror) GetName() string {
@@ -17107,7 +17567,7 @@ type SyncMirror struct {
 
 func (x *SyncMirror) Reset() {
 	*x = SyncMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17119,7 +17579,7 @@ func (x *SyncMirror) String() string {
 func (*SyncMirror) ProtoMessage() {}
 
 func (x *SyncMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17132,7 +17592,7 @@ func (x *SyncMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirror.ProtoReflect.Descriptor instead.
 func (*SyncMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{238}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{245}
 }
 
 func (x *SyncMirror) GetName() string {
@@ -17191,7 +17651,7 @@ type SourceSettings struct {
 
 func (x *SourceSettings) Reset() {
 	*x = SourceSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17203,7 +17663,7 @@ func (x *SourceSettings) String() string {
 func (*SourceSettings) ProtoMessage() {}
 
 func (x *SourceSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17216,7 +17676,7 @@ func (x *SourceSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceSettings.ProtoReflect.Descriptor instead.
 func (*SourceSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{239}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{246}
 }
 
 func (x *SourceSettings) GetTopic() []byte {
@@ -17277,7 +17737,7 @@ type SourceTopic struct {
 
 func (x *SourceTopic) Reset() {
 	*x = SourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17289,7 +17749,7 @@ func (x *SourceTopic) String() string {
 func (*SourceTopic) ProtoMessage() {}
 
 func (x *SourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17302,7 +17762,7 @@ func (x *SourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceTopic.ProtoReflect.Descriptor instead.
 func (*SourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{240}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{247}
 }
 
 func (x *SourceTopic) GetId() []byte {
@@ -17375,7 +17835,7 @@ type NewSourceTopic struct {
 
 func (x *NewSourceTopic) Reset() {
 	*x = NewSourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17387,7 +17847,7 @@ func (x *NewSourceTopic) String() string {
 func (*NewSourceTopic) ProtoMessage() {}
 
 func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17400,7 +17860,7 @@ func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSourceTopic.ProtoReflect.Descriptor instead.
 func (*NewSourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{241}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{248}
 }
 
 func (x *NewSourceTopic) GetName() string {
@@ -17455,7 +17915,7 @@ type ReportTierStore struct {
 
 func (x *ReportTierStore) Reset() {
 	*x = ReportTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17467,7 +17927,7 @@ func (x *ReportTierStore) String() string {
 func (*ReportTierStore) ProtoMessage() {}
 
 func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17480,7 +17940,7 @@ func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTierStore.ProtoReflect.Descriptor instead.
 func (*ReportTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{242}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{249}
 }
 
 func (x *ReportTierStore) GetBroker() int32 {
@@ -17508,7 +17968,7 @@ type RecordCommits struct {
 
 func (x *RecordCommits) Reset() {
 	*x = RecordCommits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17520,7 +17980,7 @@ func (x *RecordCommits) String() string {
 func (*RecordCommits) ProtoMessage() {}
 
 func (x *RecordCommits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17533,7 +17993,7 @@ func (x *RecordCommits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordCommits.ProtoReflect.Descriptor instead.
 func (*RecordCommits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{243}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{250}
 }
 
 func (x *RecordCommits) GetTopic() []byte {
@@ -17567,7 +18027,7 @@ type RecordDelay struct {
 
 func (x *RecordDelay) Reset() {
 	*x = RecordDelay{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17579,7 +18039,7 @@ func (x *RecordDelay) String() string {
 func (*RecordDelay) ProtoMessage() {}
 
 func (x *RecordDelay) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17592,7 +18052,7 @@ func (x *RecordDelay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordDelay.ProtoReflect.Descriptor instead.
 func (*RecordDelay) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{244}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{251}
 }
 
 func (x *RecordDelay) GetTopic() []byte {
@@ -17624,7 +18084,7 @@ type ClaimTierStore struct {
 
 func (x *ClaimTierStore) Reset() {
 	*x = ClaimTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17636,7 +18096,7 @@ func (x *ClaimTierStore) String() string {
 func (*ClaimTierStore) ProtoMessage() {}
 
 func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17649,7 +18109,7 @@ func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimTierStore.ProtoReflect.Descriptor instead.
 func (*ClaimTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{245}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{252}
 }
 
 func (x *ClaimTierStore) GetBroker() int32 {
@@ -17714,7 +18174,7 @@ type UpdateTier struct {
 
 func (x *UpdateTier) Reset() {
 	*x = UpdateTier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17726,7 +18186,7 @@ func (x *UpdateTier) String() string {
 func (*UpdateTier) ProtoMessage() {}
 
 func (x *UpdateTier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17739,7 +18199,7 @@ func (x *UpdateTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateTier.ProtoReflect.Descriptor instead.
 func (*UpdateTier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{246}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{253}
 }
 
 func (x *UpdateTier) GetShard() *ShardID {
@@ -17786,7 +18246,7 @@ type FinishTierDeletion struct {
 
 func (x *FinishTierDeletion) Reset() {
 	*x = FinishTierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17798,7 +18258,7 @@ func (x *FinishTierDeletion) String() string {
 func (*FinishTierDeletion) ProtoMessage() {}
 
 func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17811,7 +18271,7 @@ func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishTierDeletion.ProtoReflect.Descriptor instead.
 func (*FinishTierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{247}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{254}
 }
 
 func (x *FinishTierDeletion) GetTierDeletion() *TierDeletion {
@@ -17842,7 +18302,7 @@ type Tier struct {
 
 func (x *Tier) Reset() {
 	*x = Tier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17854,7 +18314,7 @@ func (x *Tier) String() string {
 func (*Tier) ProtoMessage() {}
 
 func (x *Tier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17867,7 +18327,7 @@ func (x *Tier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tier.ProtoReflect.Descriptor instead.
 func (*Tier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{248}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{255}
 }
 
 func (x *Tier) GetGeneration() uint64 {
@@ -17971,7 +18431,7 @@ type EpochStart struct {
 
 func (x *EpochStart) Reset() {
 	*x = EpochStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17983,7 +18443,7 @@ func (x *EpochStart) String() string {
 func (*EpochStart) ProtoMessage() {}
 
 func (x *EpochStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17996,7 +18456,7 @@ func (x *EpochStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochStart.ProtoReflect.Descriptor instead.
 func (*EpochStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{249}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{256}
 }
 
 func (x *EpochStart) GetEpoch() int32 {
@@ -18023,7 +18483,7 @@ type TakeoverStart struct {
 
 func (x *TakeoverStart) Reset() {
 	*x = TakeoverStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[257]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18035,7 +18495,7 @@ func (x *TakeoverStart) String() string {
 func (*TakeoverStart) ProtoMessage() {}
 
 func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[257]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18048,7 +18508,7 @@ func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeoverStart.ProtoReflect.Descriptor instead.
 func (*TakeoverStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{250}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{257}
 }
 
 func (x *TakeoverStart) GetTakeover() uint32 {
@@ -18076,7 +18536,7 @@ type TierStore struct {
 
 func (x *TierStore) Reset() {
 	*x = TierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18088,7 +18548,7 @@ func (x *TierStore) String() string {
 func (*TierStore) ProtoMessage() {}
 
 func (x *TierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18101,7 +18561,7 @@ func (x *TierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStore.ProtoReflect.Descriptor instead.
 func (*TierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{251}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{258}
 }
 
 func (x *TierStore) GetId() string {
@@ -18138,7 +18598,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18150,7 +18610,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18163,7 +18623,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{252}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{259}
 }
 
 func (x *Claim) GetTakeover() uint32 {
@@ -18211,7 +18671,7 @@ type TierDeletion struct {
 
 func (x *TierDeletion) Reset() {
 	*x = TierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18223,7 +18683,7 @@ func (x *TierDeletion) String() string {
 func (*TierDeletion) ProtoMessage() {}
 
 func (x *TierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18236,7 +18696,7 @@ func (x *TierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierDeletion.ProtoReflect.Descriptor instead.
 func (*TierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{253}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{260}
 }
 
 func (x *TierDeletion) GetTopic() []byte {
@@ -18271,7 +18731,7 @@ type ReportMirroredShard struct {
 
 func (x *ReportMirroredShard) Reset() {
 	*x = ReportMirroredShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18283,7 +18743,7 @@ func (x *ReportMirroredShard) String() string {
 func (*ReportMirroredShard) ProtoMessage() {}
 
 func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18296,7 +18756,7 @@ func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirroredShard.ProtoReflect.Descriptor instead.
 func (*ReportMirroredShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{254}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{261}
 }
 
 func (x *ReportMirroredShard) GetBroker() int32 {
@@ -18379,7 +18839,7 @@ type AbortedTransaction struct {
 
 func (x *AbortedTransaction) Reset() {
 	*x = AbortedTransaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[262]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18391,7 +18851,7 @@ func (x *AbortedTransaction) String() string {
 func (*AbortedTransaction) ProtoMessage() {}
 
 func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[262]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18404,7 +18864,7 @@ func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortedTransaction.ProtoReflect.Descriptor instead.
 func (*AbortedTransaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{255}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{262}
 }
 
 func (x *AbortedTransaction) GetProducerId() int64 {
@@ -18431,7 +18891,7 @@ type ShardTimes_ShardTime struct {
 
 func (x *ShardTimes_ShardTime) Reset() {
 	*x = ShardTimes_ShardTime{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[268]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18443,7 +18903,7 @@ func (x *ShardTimes_ShardTime) String() string {
 func (*ShardTimes_ShardTime) ProtoMessage() {}
 
 func (x *ShardTimes_ShardTime) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[268]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18483,7 +18943,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[262]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[269]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18495,7 +18955,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[262]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[269]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18535,7 +18995,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[263]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[270]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18547,7 +19007,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[263]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[270]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18587,7 +19047,7 @@ type FindIDsRequest_Body struct {
 
 func (x *FindIDsRequest_Body) Reset() {
 	*x = FindIDsRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[264]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[271]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18599,7 +19059,7 @@ func (x *FindIDsRequest_Body) String() string {
 func (*FindIDsRequest_Body) ProtoMessage() {}
 
 func (x *FindIDsRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[264]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[271]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18638,7 +19098,7 @@ type FoundIDs_Result struct {
 
 func (x *FoundIDs_Result) Reset() {
 	*x = FoundIDs_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[265]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[272]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18650,7 +19110,7 @@ func (x *FoundIDs_Result) String() string {
 func (*FoundIDs_Result) ProtoMessage() {}
 
 func (x *FoundIDs_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[265]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[272]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18691,7 +19151,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[266]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[273]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18703,7 +19163,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[266]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[273]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18799,7 +19259,7 @@ type CacheRequest_CallWithSteps struct {
 
 func (x *CacheRequest_CallWithSteps) Reset() {
 	*x = CacheRequest_CallWithSteps{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[267]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[274]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18811,7 +19271,7 @@ func (x *CacheRequest_CallWithSteps) String() string {
 func (*CacheRequest_CallWithSteps) ProtoMessage() {}
 
 func (x *CacheRequest_CallWithSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[267]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[274]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18852,7 +19312,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[268]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[275]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18864,7 +19324,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[268]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[275]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18919,7 +19379,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[269]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[276]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18931,7 +19391,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[269]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[276]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19029,7 +19489,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[270]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[277]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19041,7 +19501,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[270]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[277]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19095,7 +19555,7 @@ type HTTPRequest_RecordID struct {
 
 func (x *HTTPRequest_RecordID) Reset() {
 	*x = HTTPRequest_RecordID{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[271]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[278]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19107,7 +19567,7 @@ func (x *HTTPRequest_RecordID) String() string {
 func (*HTTPRequest_RecordID) ProtoMessage() {}
 
 func (x *HTTPRequest_RecordID) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[271]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[278]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19148,7 +19608,7 @@ type HTTPRequest_Delivery struct {
 
 func (x *HTTPRequest_Delivery) Reset() {
 	*x = HTTPRequest_Delivery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[272]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[279]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19160,7 +19620,7 @@ func (x *HTTPRequest_Delivery) String() string {
 func (*HTTPRequest_Delivery) ProtoMessage() {}
 
 func (x *HTTPRequest_Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[272]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[279]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19230,7 +19690,7 @@ type HTTPRequest_Operation struct {
 
 func (x *HTTPRequest_Operation) Reset() {
 	*x = HTTPRequest_Operation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[273]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[280]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19242,7 +19702,7 @@ func (x *HTTPRequest_Operation) String() string {
 func (*HTTPRequest_Operation) ProtoMessage() {}
 
 func (x *HTTPRequest_Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[273]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[280]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19445,7 +19905,7 @@ type HTTPResult_RecordOutcome struct {
 
 func (x *HTTPResult_RecordOutcome) Reset() {
 	*x = HTTPResult_RecordOutcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[274]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[281]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19457,7 +19917,7 @@ func (x *HTTPResult_RecordOutcome) String() string {
 func (*HTTPResult_RecordOutcome) ProtoMessage() {}
 
 func (x *HTTPResult_RecordOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[274]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[281]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19510,7 +19970,7 @@ type HTTPResult_Outcome struct {
 
 func (x *HTTPResult_Outcome) Reset() {
 	*x = HTTPResult_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[275]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[282]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19522,7 +19982,7 @@ func (x *HTTPResult_Outcome) String() string {
 func (*HTTPResult_Outcome) ProtoMessage() {}
 
 func (x *HTTPResult_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[275]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[282]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19555,7 +20015,7 @@ type ActionQuery_Position struct {
 
 func (x *ActionQuery_Position) Reset() {
 	*x = ActionQuery_Position{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[276]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[283]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19567,7 +20027,7 @@ func (x *ActionQuery_Position) String() string {
 func (*ActionQuery_Position) ProtoMessage() {}
 
 func (x *ActionQuery_Position) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[276]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[283]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19607,7 +20067,7 @@ type ActionState_RecordCount struct {
 
 func (x *ActionState_RecordCount) Reset() {
 	*x = ActionState_RecordCount{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[277]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[284]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19619,7 +20079,7 @@ func (x *ActionState_RecordCount) String() string {
 func (*ActionState_RecordCount) ProtoMessage() {}
 
 func (x *ActionState_RecordCount) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[277]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[284]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19666,7 +20126,7 @@ type ActionState_Queue struct {
 
 func (x *ActionState_Queue) Reset() {
 	*x = ActionState_Queue{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[278]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[285]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19678,7 +20138,7 @@ func (x *ActionState_Queue) String() string {
 func (*ActionState_Queue) ProtoMessage() {}
 
 func (x *ActionState_Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[278]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[285]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19769,7 +20229,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[279]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[286]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19781,7 +20241,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[279]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[286]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19836,7 +20296,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[280]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[287]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19848,7 +20308,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[280]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[287]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19895,7 +20355,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[281]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[288]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19907,7 +20367,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[281]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[288]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19952,7 +20412,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[282]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[289]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19964,7 +20424,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[282]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[289]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20039,7 +20499,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[283]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[290]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20051,7 +20511,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[283]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[290]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20095,7 +20555,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[284]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[291]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20107,7 +20567,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[284]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[291]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20165,6 +20625,82 @@ func (x *ResolveRequest_Transaction) GetStart() int64 {
 	return 0
 }
 
+type JobPublishCall_Body struct {
+	state         protoimpl.MessageState  `protogen:"open.v1"`
+	Batch         []byte                  `protobuf:"bytes,400,opt,name=batch" json:"batch,omitempty"`
+	PayloadBytes  *int64                  `protobuf:"varint,401,opt,name=payload_bytes,json=payloadBytes" json:"payload_bytes,omitempty"`
+	Ids           []*HTTPRequest_RecordID `protobuf:"bytes,402,rep,name=ids" json:"ids,omitempty"`
+	FindOnly      *bool                   `protobuf:"varint,403,opt,name=find_only,json=findOnly" json:"find_only,omitempty"`
+	PlacedAmong   *int32                  `protobuf:"varint,404,opt,name=placed_among,json=placedAmong" json:"placed_among,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobPublishCall_Body) Reset() {
+	*x = JobPublishCall_Body{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[292]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobPublishCall_Body) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobPublishCall_Body) ProtoMessage() {}
+
+func (x *JobPublishCall_Body) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[292]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobPublishCall_Body.ProtoReflect.Descriptor instead.
+func (*JobPublishCall_Body) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72, 0}
+}
+
+func (x *JobPublishCall_Body) GetBatch() []byte {
+	if x != nil {
+		return x.Batch
+	}
+	return nil
+}
+
+func (x *JobPublishCall_Body) GetPayloadBytes() int64 {
+	if x != nil && x.PayloadBytes != nil {
+		return *x.PayloadBytes
+	}
+	return 0
+}
+
+func (x *JobPublishCall_Body) GetIds() []*HTTPRequest_RecordID {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+func (x *JobPublishCall_Body) GetFindOnly() bool {
+	if x != nil && x.FindOnly != nil {
+		return *x.FindOnly
+	}
+	return false
+}
+
+func (x *JobPublishCall_Body) GetPlacedAmong() int32 {
+	if x != nil && x.PlacedAmong != nil {
+		return *x.PlacedAmong
+	}
+	return 0
+}
+
 type JobHeader_Grant struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Tenant    *string                `protobuf:"bytes,400,opt,name=tenant" json:"tenant,omitempty"`
@@ -20182,7 +20718,7 @@ type JobHeader_Grant struct {
 
 func (x *JobHeader_Grant) Reset() {
 	*x = JobHeader_Grant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[285]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[293]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20194,7 +20730,7 @@ func (x *JobHeader_Grant) String() string {
 func (*JobHeader_Grant) ProtoMessage() {}
 
 func (x *JobHeader_Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[285]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[293]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20207,7 +20743,7 @@ func (x *JobHeader_Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobHeader_Grant.ProtoReflect.Descriptor instead.
 func (*JobHeader_Grant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75, 0}
 }
 
 func (x *JobHeader_Grant) GetTenant() string {
@@ -20271,13 +20807,14 @@ type JobClaimCall_Body struct {
 	Limit         *int64                 `protobuf:"varint,400,opt,name=limit" json:"limit,omitempty"`
 	Visibility    *int64                 `protobuf:"varint,401,opt,name=visibility" json:"visibility,omitempty"` // nanoseconds
 	Worker        *string                `protobuf:"bytes,402,opt,name=worker" json:"worker,omitempty"`
+	Anonymous     *bool                  `protobuf:"varint,403,opt,name=anonymous" json:"anonymous,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobClaimCall_Body) Reset() {
 	*x = JobClaimCall_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[286]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[294]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20289,7 +20826,7 @@ func (x *JobClaimCall_Body) String() string {
 func (*JobClaimCall_Body) ProtoMessage() {}
 
 func (x *JobClaimCall_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[286]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[294]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20302,7 +20839,7 @@ func (x *JobClaimCall_Body) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobClaimCall_Body.ProtoReflect.Descriptor instead.
 func (*JobClaimCall_Body) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76, 0}
 }
 
 func (x *JobClaimCall_Body) GetLimit() int64 {
@@ -20326,6 +20863,13 @@ func (x *JobClaimCall_Body) GetWorker() string {
 	return ""
 }
 
+func (x *JobClaimCall_Body) GetAnonymous() bool {
+	if x != nil && x.Anonymous != nil {
+		return *x.Anonymous
+	}
+	return false
+}
+
 type JobUpdateCall_Body struct {
 	state         protoimpl.MessageState  `protogen:"open.v1"`
 	AckType       *int32                  `protobuf:"varint,400,opt,name=ack_type,json=ackType" json:"ack_type,omitempty"`
@@ -20338,7 +20882,7 @@ type JobUpdateCall_Body struct {
 
 func (x *JobUpdateCall_Body) Reset() {
 	*x = JobUpdateCall_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[287]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[295]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20350,7 +20894,7 @@ func (x *JobUpdateCall_Body) String() string {
 func (*JobUpdateCall_Body) ProtoMessage() {}
 
 func (x *JobUpdateCall_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[287]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[295]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20363,7 +20907,7 @@ func (x *JobUpdateCall_Body) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobUpdateCall_Body.ProtoReflect.Descriptor instead.
 func (*JobUpdateCall_Body) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78, 0}
 }
 
 func (x *JobUpdateCall_Body) GetAckType() int32 {
@@ -20404,7 +20948,7 @@ type JobCancelCall_Body struct {
 
 func (x *JobCancelCall_Body) Reset() {
 	*x = JobCancelCall_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[288]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[296]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20416,7 +20960,7 @@ func (x *JobCancelCall_Body) String() string {
 func (*JobCancelCall_Body) ProtoMessage() {}
 
 func (x *JobCancelCall_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[288]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[296]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20429,7 +20973,7 @@ func (x *JobCancelCall_Body) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobCancelCall_Body.ProtoReflect.Descriptor instead.
 func (*JobCancelCall_Body) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80, 0}
 }
 
 func (x *JobCancelCall_Body) GetOffset() int64 {
@@ -20458,7 +21002,7 @@ type JobListCall_Body struct {
 
 func (x *JobListCall_Body) Reset() {
 	*x = JobListCall_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[289]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[297]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20470,7 +21014,7 @@ func (x *JobListCall_Body) String() string {
 func (*JobListCall_Body) ProtoMessage() {}
 
 func (x *JobListCall_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[289]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[297]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20483,7 +21027,7 @@ func (x *JobListCall_Body) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobListCall_Body.ProtoReflect.Descriptor instead.
 func (*JobListCall_Body) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81, 0}
 }
 
 func (x *JobListCall_Body) GetKind() uint32 {
@@ -20525,7 +21069,7 @@ type DeadLetterCall_Body struct {
 
 func (x *DeadLetterCall_Body) Reset() {
 	*x = DeadLetterCall_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[290]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[298]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20537,7 +21081,7 @@ func (x *DeadLetterCall_Body) String() string {
 func (*DeadLetterCall_Body) ProtoMessage() {}
 
 func (x *DeadLetterCall_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[290]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[298]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20550,7 +21094,7 @@ func (x *DeadLetterCall_Body) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterCall_Body.ProtoReflect.Descriptor instead.
 func (*DeadLetterCall_Body) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82, 0}
 }
 
 func (x *DeadLetterCall_Body) GetDiscard() bool {
@@ -20586,7 +21130,7 @@ type Job_Failure struct {
 
 func (x *Job_Failure) Reset() {
 	*x = Job_Failure{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[291]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[299]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20598,7 +21142,7 @@ func (x *Job_Failure) String() string {
 func (*Job_Failure) ProtoMessage() {}
 
 func (x *Job_Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[291]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[299]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20611,7 +21155,7 @@ func (x *Job_Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job_Failure.ProtoReflect.Descriptor instead.
 func (*Job_Failure) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83, 0}
 }
 
 func (x *Job_Failure) GetText() string {
@@ -20652,7 +21196,7 @@ type Job_Header struct {
 
 func (x *Job_Header) Reset() {
 	*x = Job_Header{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[292]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[300]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20664,7 +21208,7 @@ func (x *Job_Header) String() string {
 func (*Job_Header) ProtoMessage() {}
 
 func (x *Job_Header) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[292]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[300]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20677,7 +21221,7 @@ func (x *Job_Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job_Header.ProtoReflect.Descriptor instead.
 func (*Job_Header) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83, 1}
 }
 
 func (x *Job_Header) GetKey() []byte {
@@ -20706,7 +21250,7 @@ type Job_Record struct {
 
 func (x *Job_Record) Reset() {
 	*x = Job_Record{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[293]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[301]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20718,7 +21262,7 @@ func (x *Job_Record) String() string {
 func (*Job_Record) ProtoMessage() {}
 
 func (x *Job_Record) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[293]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[301]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20731,7 +21275,7 @@ func (x *Job_Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job_Record.ProtoReflect.Descriptor instead.
 func (*Job_Record) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80, 2}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83, 2}
 }
 
 func (x *Job_Record) GetTimestampMs() int64 {
@@ -20775,7 +21319,7 @@ type ScheduleDefinition_Timing struct {
 
 func (x *ScheduleDefinition_Timing) Reset() {
 	*x = ScheduleDefinition_Timing{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[294]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[302]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20787,7 +21331,7 @@ func (x *ScheduleDefinition_Timing) String() string {
 func (*ScheduleDefinition_Timing) ProtoMessage() {}
 
 func (x *ScheduleDefinition_Timing) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[294]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[302]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20800,7 +21344,7 @@ func (x *ScheduleDefinition_Timing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleDefinition_Timing.ProtoReflect.Descriptor instead.
 func (*ScheduleDefinition_Timing) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96, 0}
 }
 
 func (x *ScheduleDefinition_Timing) GetHasAt() bool {
@@ -20848,7 +21392,7 @@ type ScheduleDefinition_Header struct {
 
 func (x *ScheduleDefinition_Header) Reset() {
 	*x = ScheduleDefinition_Header{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[295]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[303]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20860,7 +21404,7 @@ func (x *ScheduleDefinition_Header) String() string {
 func (*ScheduleDefinition_Header) ProtoMessage() {}
 
 func (x *ScheduleDefinition_Header) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[295]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[303]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20873,7 +21417,7 @@ func (x *ScheduleDefinition_Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleDefinition_Header.ProtoReflect.Descriptor instead.
 func (*ScheduleDefinition_Header) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96, 1}
 }
 
 func (x *ScheduleDefinition_Header) GetKey() []byte {
@@ -20901,7 +21445,7 @@ type QueueInfo_Deletion struct {
 
 func (x *QueueInfo_Deletion) Reset() {
 	*x = QueueInfo_Deletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[297]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[305]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20913,7 +21457,7 @@ func (x *QueueInfo_Deletion) String() string {
 func (*QueueInfo_Deletion) ProtoMessage() {}
 
 func (x *QueueInfo_Deletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[297]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[305]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20926,7 +21470,7 @@ func (x *QueueInfo_Deletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueInfo_Deletion.ProtoReflect.Descriptor instead.
 func (*QueueInfo_Deletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104, 0}
 }
 
 func (x *QueueInfo_Deletion) GetUnixMs() int64 {
@@ -20960,7 +21504,7 @@ type LagResponse_Point struct {
 
 func (x *LagResponse_Point) Reset() {
 	*x = LagResponse_Point{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[298]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[306]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20972,7 +21516,7 @@ func (x *LagResponse_Point) String() string {
 func (*LagResponse_Point) ProtoMessage() {}
 
 func (x *LagResponse_Point) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[298]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[306]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20985,7 +21529,7 @@ func (x *LagResponse_Point) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagResponse_Point.ProtoReflect.Descriptor instead.
 func (*LagResponse_Point) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112, 0}
 }
 
 func (x *LagResponse_Point) GetRecords() int64 {
@@ -21012,7 +21556,7 @@ type LagResponse_Series struct {
 
 func (x *LagResponse_Series) Reset() {
 	*x = LagResponse_Series{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[299]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[307]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -21024,7 +21568,7 @@ func (x *LagResponse_Series) String() string {
 func (*LagResponse_Series) ProtoMessage() {}
 
 func (x *LagResponse_Series) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[299]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[307]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -21037,7 +21581,7 @@ func (x *LagResponse_Series) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagResponse_Series.ProtoReflect.Descriptor instead.
 func (*LagResponse_Series) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112, 1}
 }
 
 func (x *LagResponse_Series) GetTopic() []byte {
@@ -21064,7 +21608,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[300]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[308]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -21076,7 +21620,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[300]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[308]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -21089,7 +21633,7 @@ func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity_Bucket.ProtoReflect.Descriptor instead.
 func (*NodeActivity_Bucket) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113, 0}
 }
 
 func (x *NodeActivity_Bucket) GetSeconds() float64 {
@@ -21118,7 +21662,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[301]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[309]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -21130,7 +21674,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[301]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[309]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -21143,7 +21687,7 @@ func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal_Guard.ProtoReflect.Descriptor instead.
 func (*Proposal_Guard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121, 0}
 }
 
 func (x *Proposal_Guard) GetTenant() string {
@@ -21695,7 +22239,23 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05phase\x18\x93\x03 \x01(\rR\x05phase\x12 \n" +
 	"\vfrom_oldest\x18\x94\x03 \x01(\bR\n" +
 	"fromOldest\x12\x1b\n" +
-	"\bcomplete\x18\x95\x03 \x01(\bR\bcomplete\"\xc4\x03\n" +
+	"\bcomplete\x18\x95\x03 \x01(\bR\bcomplete\"\xb0\x02\n" +
+	"\x0eJobPublishCall\x12-\n" +
+	"\x06header\x18\x90\x03 \x01(\v2\x14.felix.rpc.JobHeaderR\x06header\x123\n" +
+	"\x04body\x18\x91\x03 \x01(\v2\x1e.felix.rpc.JobPublishCall.BodyR\x04body\x1a\xb9\x01\n" +
+	"\x04Body\x12\x15\n" +
+	"\x05batch\x18\x90\x03 \x01(\fR\x05batch\x12$\n" +
+	"\rpayload_bytes\x18\x91\x03 \x01(\x03R\fpayloadBytes\x122\n" +
+	"\x03ids\x18\x92\x03 \x03(\v2\x1f.felix.rpc.HTTPRequest.RecordIDR\x03ids\x12\x1c\n" +
+	"\tfind_only\x18\x93\x03 \x01(\bR\bfindOnly\x12\"\n" +
+	"\fplaced_among\x18\x94\x03 \x01(\x05R\vplacedAmong\"\x91\x01\n" +
+	"\x10JobPublishResult\x12\x17\n" +
+	"\x06offset\x18\x90\x03 \x01(\x03R\x06offset\x12\"\n" +
+	"\ftimestamp_ms\x18\x91\x03 \x01(\x03R\vtimestampMs\x12@\n" +
+	"\boutcomes\x18\x92\x03 \x03(\v2#.felix.rpc.HTTPResult.RecordOutcomeR\boutcomes\"S\n" +
+	"\rJobManageCall\x12-\n" +
+	"\x06header\x18\x90\x03 \x01(\v2\x14.felix.rpc.JobHeaderR\x06header\x12\x13\n" +
+	"\x04body\x18\x91\x03 \x01(\rR\x04body\"\xc4\x03\n" +
 	"\tJobHeader\x121\n" +
 	"\x05grant\x18\x90\x03 \x01(\v2\x1a.felix.rpc.JobHeader.GrantR\x05grant\x12<\n" +
 	"\n" +
@@ -21714,16 +22274,17 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\vincarnation\x18\x94\x03 \x01(\x04R\vincarnation\x12\x1d\n" +
 	"\tprincipal\x18\x95\x03 \x01(\tR\tprincipal\x12\x13\n" +
 	"\x04user\x18\x96\x03 \x01(\tR\x04user\x12+\n" +
-	"\x11reads_kafka_group\x18\x97\x03 \x01(\bR\x0freadsKafkaGroup\"\xc9\x01\n" +
+	"\x11reads_kafka_group\x18\x97\x03 \x01(\bR\x0freadsKafkaGroup\"\xe8\x01\n" +
 	"\fJobClaimCall\x12-\n" +
 	"\x06header\x18\x90\x03 \x01(\v2\x14.felix.rpc.JobHeaderR\x06header\x121\n" +
-	"\x04body\x18\x91\x03 \x01(\v2\x1c.felix.rpc.JobClaimCall.BodyR\x04body\x1aW\n" +
+	"\x04body\x18\x91\x03 \x01(\v2\x1c.felix.rpc.JobClaimCall.BodyR\x04body\x1av\n" +
 	"\x04Body\x12\x15\n" +
 	"\x05limit\x18\x90\x03 \x01(\x03R\x05limit\x12\x1f\n" +
 	"\n" +
 	"visibility\x18\x91\x03 \x01(\x03R\n" +
 	"visibility\x12\x17\n" +
-	"\x06worker\x18\x92\x03 \x01(\tR\x06worker\"d\n" +
+	"\x06worker\x18\x92\x03 \x01(\tR\x06worker\x12\x1d\n" +
+	"\tanonymous\x18\x93\x03 \x01(\bR\tanonymous\"d\n" +
 	"\fJobAwaitCall\x12-\n" +
 	"\x06header\x18\x90\x03 \x01(\v2\x14.felix.rpc.JobHeaderR\x06header\x12%\n" +
 	"\x04body\x18\x91\x03 \x01(\v2\x10.felix.rpc.EmptyR\x04body\"\x8d\x02\n" +
@@ -21971,7 +22532,16 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\alatency\x18\x06 \x03(\v2\x1e.felix.rpc.NodeActivity.BucketR\alatency\x1a8\n" +
 	"\x06Bucket\x12\x18\n" +
 	"\aseconds\x18\x01 \x01(\x01R\aseconds\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\x01R\x05countJ\x04\b\a\x10\b\"W\n" +
+	"\x05count\x18\x02 \x01(\x01R\x05countJ\x04\b\a\x10\b\"T\n" +
+	"\rSignedRequest\x12\x17\n" +
+	"\x06tenant\x18\x90\x03 \x01(\tR\x06tenant\x12\x13\n" +
+	"\x04user\x18\x91\x03 \x01(\tR\x04user\x12\x15\n" +
+	"\x05proof\x18\x92\x03 \x01(\tR\x05proof\"?\n" +
+	"\tSecretKey\x12\x1f\n" +
+	"\n" +
+	"credential\x18\x90\x03 \x01(\tR\n" +
+	"credential\x12\x11\n" +
+	"\x03key\x18\x91\x03 \x01(\tR\x03key\"W\n" +
 	"\vFeedRequest\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\x04R\x06target\x12\x16\n" +
@@ -22008,7 +22578,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x12\n" +
 	"\x04user\x18\n" +
 	" \x01(\tR\x04user\x12\x1a\n" +
-	"\boperator\x18\v \x01(\bR\boperator\"\xc2\x01\n" +
+	"\boperator\x18\v \x01(\bR\boperator\"\xe1\x01\n" +
 	"\x10ClientCredential\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x12\n" +
@@ -22016,7 +22586,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\n" +
 	"client_key\x18\x04 \x01(\tR\tclientKey\x12'\n" +
 	"\x0fstatic_password\x18\x05 \x01(\tR\x0estaticPassword\x12\"\n" +
-	"\fcertificates\x18\x06 \x01(\tR\fcertificates\"\xb0%\n" +
+	"\fcertificates\x18\x06 \x01(\tR\fcertificates\x12\x1d\n" +
+	"\tsignature\x18\x90\x03 \x01(\tR\tsignature\"\xc0&\n" +
 	"\aCommand\x12>\n" +
 	"\rabandon_shard\x18\x01 \x01(\v2\x17.felix.rpc.AbandonShardH\x00R\fabandonShard\x12Q\n" +
 	"\x14activate_signing_key\x18\x02 \x01(\v2\x1d.felix.rpc.ActivateSigningKeyH\x00R\x12activateSigningKey\x12T\n" +
@@ -22102,8 +22673,26 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x10cancel_promotion\x18\xd5\x01 \x01(\v2\x1a.felix.rpc.CancelPromotionH\x00R\x0fcancelPromotion\x12O\n" +
 	"\x13report_missing_logs\x18\xd6\x01 \x01(\v2\x1c.felix.rpc.ReportMissingLogsH\x00R\x11reportMissingLogs\x12O\n" +
 	"\x13report_later_epochs\x18\xb6\x02 \x01(\v2\x1c.felix.rpc.ReportLaterEpochsH\x00R\x11reportLaterEpochs\x12<\n" +
-	"\frecord_delay\x18\x9a\x03 \x01(\v2\x16.felix.rpc.RecordDelayH\x00R\vrecordDelayB\t\n" +
-	"\acommand\"B\n" +
+	"\frecord_delay\x18\x9a\x03 \x01(\v2\x16.felix.rpc.RecordDelayH\x00R\vrecordDelay\x12F\n" +
+	"\x10change_sqs_queue\x18\xa4\x03 \x01(\v2\x19.felix.rpc.ChangeSQSQueueH\x00R\x0echangeSqsQueue\x12F\n" +
+	"\x10enable_key_pairs\x18\xa5\x03 \x01(\v2\x19.felix.rpc.EnableKeyPairsH\x00R\x0eenableKeyPairsB\t\n" +
+	"\acommand\"\xf5\x02\n" +
+	"\x0eChangeSQSQueue\x12\x17\n" +
+	"\x06action\x18\x90\x03 \x01(\rR\x06action\x12*\n" +
+	"\x05topic\x18\x91\x03 \x01(\v2\x13.felix.rpc.NewTopicR\x05topic\x12J\n" +
+	"\n" +
+	"attributes\x18\x92\x03 \x03(\v2).felix.rpc.ChangeSQSQueue.AttributesEntryR\n" +
+	"attributes\x124\n" +
+	"\bsettings\x18\x93\x03 \x03(\v2\x17.felix.rpc.ConfigChangeR\bsettings\x12,\n" +
+	"\x11retention_seconds\x18\x94\x03 \x01(\x03R\x10retentionSeconds\x12\x17\n" +
+	"\x06author\x18\x95\x03 \x01(\tR\x06author\x12\x16\n" +
+	"\x06opt_in\x18\x96\x03 \x01(\fR\x05optIn\x1a=\n" +
+	"\x0fAttributesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"V\n" +
+	"\x0eEnableKeyPairs\x12\x17\n" +
+	"\x06tenant\x18\x90\x03 \x01(\tR\x06tenant\x12+\n" +
+	"\x03key\x18\x91\x03 \x01(\v2\x18.felix.rpc.NewSigningKeyR\x03key\"B\n" +
 	"\fAbandonShard\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\"<\n" +
@@ -23005,7 +23594,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\tApplyPage\x12\x1a.felix.rpc.QueuePageUpdate\x1a\x1a.felix.rpc.QueuePageResult\x127\n" +
 	"\rCreateIfEmpty\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Empty\x128\n" +
 	"\aReserve\x12\x1b.felix.rpc.QueueReservation\x1a\x10.felix.rpc.Empty\x122\n" +
-	"\tUnreserve\x12\x13.felix.rpc.QueueRef\x1a\x10.felix.rpc.Empty2\x9c\x03\n" +
+	"\tUnreserve\x12\x13.felix.rpc.QueueRef\x1a\x10.felix.rpc.Empty2\xcc\x04\n" +
 	"\x04Jobs\x12;\n" +
 	"\x05Claim\x12\x17.felix.rpc.JobClaimCall\x1a\x19.felix.rpc.JobClaimResult\x122\n" +
 	"\x05Await\x12\x17.felix.rpc.JobAwaitCall\x1a\x10.felix.rpc.Empty\x12>\n" +
@@ -23013,7 +23602,10 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05Count\x12\x17.felix.rpc.JobCountCall\x1a\x14.felix.rpc.JobCounts\x125\n" +
 	"\x06Cancel\x12\x18.felix.rpc.JobCancelCall\x1a\x11.felix.rpc.String\x122\n" +
 	"\x04List\x12\x16.felix.rpc.JobListCall\x1a\x12.felix.rpc.JobPage\x12@\n" +
-	"\x11ChangeDeadLetters\x12\x19.felix.rpc.DeadLetterCall\x1a\x10.felix.rpc.Int642V\n" +
+	"\x11ChangeDeadLetters\x12\x19.felix.rpc.DeadLetterCall\x1a\x10.felix.rpc.Int64\x12A\n" +
+	"\aPublish\x12\x19.felix.rpc.JobPublishCall\x1a\x1b.felix.rpc.JobPublishResult\x125\n" +
+	"\x04Size\x12\x17.felix.rpc.JobCountCall\x1a\x14.felix.rpc.JobCounts\x124\n" +
+	"\x06Manage\x12\x18.felix.rpc.JobManageCall\x1a\x10.felix.rpc.Empty2V\n" +
 	"\tSchedules\x12I\n" +
 	"\tApplyPage\x12\x1d.felix.rpc.SchedulePageUpdate\x1a\x1d.felix.rpc.ScheduleCheckpoint2^\n" +
 	"\vShareGroups\x12O\n" +
@@ -23024,7 +23616,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\aConsole\x121\n" +
 	"\vCertificate\x12\x10.felix.rpc.Empty\x1a\x10.felix.rpc.Bytes\x125\n" +
 	"\bActivity\x12\x10.felix.rpc.Empty\x1a\x17.felix.rpc.NodeActivity\x124\n" +
-	"\x03Lag\x12\x15.felix.rpc.LagRequest\x1a\x16.felix.rpc.LagResponse2\xa9\x03\n" +
+	"\x03Lag\x12\x15.felix.rpc.LagRequest\x1a\x16.felix.rpc.LagResponse2\xec\x03\n" +
 	"\n" +
 	"Controller\x121\n" +
 	"\aPropose\x12\x13.felix.rpc.Proposal\x1a\x11.felix.rpc.Result\x12+\n" +
@@ -23034,7 +23626,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\aMembers\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.MemberList\x123\n" +
 	"\fRemoveMember\x12\x11.felix.rpc.String\x1a\x10.felix.rpc.Empty\x121\n" +
 	"\x06Leader\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.Leadership\x129\n" +
-	"\x12MaxMetadataVersion\x12\x10.felix.rpc.Empty\x1a\x11.felix.rpc.Uint642\xfd\x01\n" +
+	"\x12MaxMetadataVersion\x12\x10.felix.rpc.Empty\x1a\x11.felix.rpc.Uint64\x12A\n" +
+	"\x0fVerifySignature\x12\x18.felix.rpc.SignedRequest\x1a\x14.felix.rpc.SecretKey2\xfd\x01\n" +
 	"\aMirrors\x123\n" +
 	"\x06Status\x12\x10.felix.rpc.Empty\x1a\x17.felix.rpc.MirrorReport\x12:\n" +
 	"\tCopyGroup\x12\x16.felix.rpc.CopiedGroup\x1a\x15.felix.rpc.CopyResult\x12H\n" +
@@ -23053,7 +23646,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 306)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 315)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -23127,246 +23720,255 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*MarkerResults)(nil),              // 69: felix.rpc.MarkerResults
 	(*ResolveRequest)(nil),             // 70: felix.rpc.ResolveRequest
 	(*QueueReservation)(nil),           // 71: felix.rpc.QueueReservation
-	(*JobHeader)(nil),                  // 72: felix.rpc.JobHeader
-	(*JobClaimCall)(nil),               // 73: felix.rpc.JobClaimCall
-	(*JobAwaitCall)(nil),               // 74: felix.rpc.JobAwaitCall
-	(*JobUpdateCall)(nil),              // 75: felix.rpc.JobUpdateCall
-	(*JobCountCall)(nil),               // 76: felix.rpc.JobCountCall
-	(*JobCancelCall)(nil),              // 77: felix.rpc.JobCancelCall
-	(*JobListCall)(nil),                // 78: felix.rpc.JobListCall
-	(*DeadLetterCall)(nil),             // 79: felix.rpc.DeadLetterCall
-	(*Job)(nil),                        // 80: felix.rpc.Job
-	(*JobClaimResult)(nil),             // 81: felix.rpc.JobClaimResult
-	(*JobUpdateResult)(nil),            // 82: felix.rpc.JobUpdateResult
-	(*JobCounts)(nil),                  // 83: felix.rpc.JobCounts
-	(*JobPage)(nil),                    // 84: felix.rpc.JobPage
-	(*NeedsMemoryError)(nil),           // 85: felix.rpc.NeedsMemoryError
-	(*QueueCheckpoint)(nil),            // 86: felix.rpc.QueueCheckpoint
-	(*QueuePageQuery)(nil),             // 87: felix.rpc.QueuePageQuery
-	(*QueuePage)(nil),                  // 88: felix.rpc.QueuePage
-	(*QueuePageUpdate)(nil),            // 89: felix.rpc.QueuePageUpdate
-	(*QueuePageResult)(nil),            // 90: felix.rpc.QueuePageResult
-	(*ScheduleCheckpoint)(nil),         // 91: felix.rpc.ScheduleCheckpoint
-	(*SchedulePageUpdate)(nil),         // 92: felix.rpc.SchedulePageUpdate
-	(*ScheduleDefinition)(nil),         // 93: felix.rpc.ScheduleDefinition
-	(*ShareSubscriptionQuery)(nil),     // 94: felix.rpc.ShareSubscriptionQuery
-	(*ShareSubscription)(nil),          // 95: felix.rpc.ShareSubscription
-	(*WorkerLockRequest)(nil),          // 96: felix.rpc.WorkerLockRequest
-	(*WorkerLockResponse)(nil),         // 97: felix.rpc.WorkerLockResponse
-	(*QueueRef)(nil),                   // 98: felix.rpc.QueueRef
-	(*QueueSeek)(nil),                  // 99: felix.rpc.QueueSeek
-	(*QueueGroups)(nil),                // 100: felix.rpc.QueueGroups
-	(*QueueInfo)(nil),                  // 101: felix.rpc.QueueInfo
-	(*DeadLetter)(nil),                 // 102: felix.rpc.DeadLetter
-	(*DeadLetterList)(nil),             // 103: felix.rpc.DeadLetterList
-	(*DeadLetterCopy)(nil),             // 104: felix.rpc.DeadLetterCopy
-	(*DeadLetterQuery)(nil),            // 105: felix.rpc.DeadLetterQuery
-	(*BackupRead)(nil),                 // 106: felix.rpc.BackupRead
-	(*BackupCut)(nil),                  // 107: felix.rpc.BackupCut
-	(*LagRequest)(nil),                 // 108: felix.rpc.LagRequest
-	(*LagResponse)(nil),                // 109: felix.rpc.LagResponse
-	(*NodeActivity)(nil),               // 110: felix.rpc.NodeActivity
-	(*FeedRequest)(nil),                // 111: felix.rpc.FeedRequest
-	(*FeedResponse)(nil),               // 112: felix.rpc.FeedResponse
-	(*MemberList)(nil),                 // 113: felix.rpc.MemberList
-	(*Member)(nil),                     // 114: felix.rpc.Member
-	(*Leadership)(nil),                 // 115: felix.rpc.Leadership
-	(*Proposal)(nil),                   // 116: felix.rpc.Proposal
-	(*ClientCredential)(nil),           // 117: felix.rpc.ClientCredential
-	(*Command)(nil),                    // 118: felix.rpc.Command
-	(*AbandonShard)(nil),               // 119: felix.rpc.AbandonShard
-	(*ActivateSigningKey)(nil),         // 120: felix.rpc.ActivateSigningKey
-	(*AllocateProducerIDs)(nil),        // 121: felix.rpc.AllocateProducerIDs
-	(*AlterCredentials)(nil),           // 122: felix.rpc.AlterCredentials
-	(*AlterPartitions)(nil),            // 123: felix.rpc.AlterPartitions
-	(*ChangeACLs)(nil),                 // 124: felix.rpc.ChangeACLs
-	(*CreateLogin)(nil),                // 125: felix.rpc.CreateLogin
-	(*CreateNamespace)(nil),            // 126: felix.rpc.CreateNamespace
-	(*CreatePartitions)(nil),           // 127: felix.rpc.CreatePartitions
-	(*CreateResources)(nil),            // 128: felix.rpc.CreateResources
-	(*CreateStreams)(nil),              // 129: felix.rpc.CreateStreams
-	(*CreateTenant)(nil),               // 130: felix.rpc.CreateTenant
-	(*CreateTopics)(nil),               // 131: felix.rpc.CreateTopics
-	(*CreateUser)(nil),                 // 132: felix.rpc.CreateUser
-	(*DeleteCache)(nil),                // 133: felix.rpc.DeleteCache
-	(*DeleteGrouping)(nil),             // 134: felix.rpc.DeleteGrouping
-	(*DeleteIssuer)(nil),               // 135: felix.rpc.DeleteIssuer
-	(*DeleteNamespace)(nil),            // 136: felix.rpc.DeleteNamespace
-	(*DeletePolicy)(nil),               // 137: felix.rpc.DeletePolicy
-	(*DeleteTenant)(nil),               // 138: felix.rpc.DeleteTenant
-	(*DeleteTopics)(nil),               // 139: felix.rpc.DeleteTopics
-	(*DeleteUser)(nil),                 // 140: felix.rpc.DeleteUser
-	(*DrainNode)(nil),                  // 141: felix.rpc.DrainNode
-	(*FinalizeFeature)(nil),            // 142: felix.rpc.FinalizeFeature
-	(*FinalizeMetadataVersion)(nil),    // 143: felix.rpc.FinalizeMetadataVersion
-	(*InitializeTenant)(nil),           // 144: felix.rpc.InitializeTenant
-	(*MoveShards)(nil),                 // 145: felix.rpc.MoveShards
-	(*PausePlacement)(nil),             // 146: felix.rpc.PausePlacement
-	(*PlaceCache)(nil),                 // 147: felix.rpc.PlaceCache
-	(*PutGrouping)(nil),                // 148: felix.rpc.PutGrouping
-	(*PutIssuer)(nil),                  // 149: felix.rpc.PutIssuer
-	(*PutPolicy)(nil),                  // 150: felix.rpc.PutPolicy
-	(*PutSigningKey)(nil),              // 151: felix.rpc.PutSigningKey
-	(*ReassignPartitions)(nil),         // 152: felix.rpc.ReassignPartitions
-	(*RefreshLogin)(nil),               // 153: felix.rpc.RefreshLogin
-	(*RegisterNode)(nil),               // 154: felix.rpc.RegisterNode
-	(*RemoveNode)(nil),                 // 155: felix.rpc.RemoveNode
-	(*RevokeNode)(nil),                 // 156: felix.rpc.RevokeNode
-	(*ReportLostReplicas)(nil),         // 157: felix.rpc.ReportLostReplicas
-	(*ReportMissingLogs)(nil),          // 158: felix.rpc.ReportMissingLogs
-	(*MissingLog)(nil),                 // 159: felix.rpc.MissingLog
-	(*ReportLaterEpochs)(nil),          // 160: felix.rpc.ReportLaterEpochs
-	(*LaterEpoch)(nil),                 // 161: felix.rpc.LaterEpoch
-	(*RetireSigningKey)(nil),           // 162: felix.rpc.RetireSigningKey
-	(*RevokePrincipal)(nil),            // 163: felix.rpc.RevokePrincipal
-	(*SetClientQuotas)(nil),            // 164: felix.rpc.SetClientQuotas
-	(*SetGroupConfig)(nil),             // 165: felix.rpc.SetGroupConfig
-	(*DeadLetterGrant)(nil),            // 166: felix.rpc.DeadLetterGrant
-	(*SetNodeSettings)(nil),            // 167: felix.rpc.SetNodeSettings
-	(*SetQuota)(nil),                   // 168: felix.rpc.SetQuota
-	(*SetTopicConfigs)(nil),            // 169: felix.rpc.SetTopicConfigs
-	(*SetTopicDefaults)(nil),           // 170: felix.rpc.SetTopicDefaults
-	(*StartRebalance)(nil),             // 171: felix.rpc.StartRebalance
-	(*StopNode)(nil),                   // 172: felix.rpc.StopNode
-	(*ThrottleMoves)(nil),              // 173: felix.rpc.ThrottleMoves
-	(*ThrottleNode)(nil),               // 174: felix.rpc.ThrottleNode
-	(*UpdateCache)(nil),                // 175: felix.rpc.UpdateCache
-	(*UpdateStream)(nil),               // 176: felix.rpc.UpdateStream
-	(*Credential)(nil),                 // 177: felix.rpc.Credential
-	(*PartitionChange)(nil),            // 178: felix.rpc.PartitionChange
-	(*Login)(nil),                      // 179: felix.rpc.Login
-	(*NewPartitions)(nil),              // 180: felix.rpc.NewPartitions
-	(*NewStream)(nil),                  // 181: felix.rpc.NewStream
-	(*NewCache)(nil),                   // 182: felix.rpc.NewCache
-	(*NewSigningKey)(nil),              // 183: felix.rpc.NewSigningKey
-	(*NewTopic)(nil),                   // 184: felix.rpc.NewTopic
-	(*User)(nil),                       // 185: felix.rpc.User
-	(*Policy)(nil),                     // 186: felix.rpc.Policy
-	(*Grouping)(nil),                   // 187: felix.rpc.Grouping
-	(*TopicRef)(nil),                   // 188: felix.rpc.TopicRef
-	(*Issuer)(nil),                     // 189: felix.rpc.Issuer
-	(*ShardMove)(nil),                  // 190: felix.rpc.ShardMove
-	(*MoveLimits)(nil),                 // 191: felix.rpc.MoveLimits
-	(*Reassignment)(nil),               // 192: felix.rpc.Reassignment
-	(*Revocation)(nil),                 // 193: felix.rpc.Revocation
-	(*QuotaChange)(nil),                // 194: felix.rpc.QuotaChange
-	(*ConfigChange)(nil),               // 195: felix.rpc.ConfigChange
-	(*NodeSettings)(nil),               // 196: felix.rpc.NodeSettings
-	(*Scope)(nil),                      // 197: felix.rpc.Scope
-	(*TopicConfigChange)(nil),          // 198: felix.rpc.TopicConfigChange
-	(*Retention)(nil),                  // 199: felix.rpc.Retention
-	(*Result)(nil),                     // 200: felix.rpc.Result
-	(*QuotaEntity)(nil),                // 201: felix.rpc.QuotaEntity
-	(*RateChange)(nil),                 // 202: felix.rpc.RateChange
-	(*ItemResult)(nil),                 // 203: felix.rpc.ItemResult
-	(*Node)(nil),                       // 204: felix.rpc.Node
-	(*QuotaName)(nil),                  // 205: felix.rpc.QuotaName
-	(*Topic)(nil),                      // 206: felix.rpc.Topic
-	(*Cache)(nil),                      // 207: felix.rpc.Cache
-	(*Partition)(nil),                  // 208: felix.rpc.Partition
-	(*Transient)(nil),                  // 209: felix.rpc.Transient
-	(*Replacement)(nil),                // 210: felix.rpc.Replacement
-	(*MirrorReport)(nil),               // 211: felix.rpc.MirrorReport
-	(*WaitingGroup)(nil),               // 212: felix.rpc.WaitingGroup
-	(*CopiedGroup)(nil),                // 213: felix.rpc.CopiedGroup
-	(*CopyResult)(nil),                 // 214: felix.rpc.CopyResult
-	(*CopiedGroupsQuery)(nil),          // 215: felix.rpc.CopiedGroupsQuery
-	(*CopiedGroupList)(nil),            // 216: felix.rpc.CopiedGroupList
-	(*CopiedGroupTopics)(nil),          // 217: felix.rpc.CopiedGroupTopics
-	(*QueueFollowResult)(nil),          // 218: felix.rpc.QueueFollowResult
-	(*WrittenTopic)(nil),               // 219: felix.rpc.WrittenTopic
-	(*CopiedOffset)(nil),               // 220: felix.rpc.CopiedOffset
-	(*AppliedSnapshot)(nil),            // 221: felix.rpc.AppliedSnapshot
-	(*MirrorShardStatus)(nil),          // 222: felix.rpc.MirrorShardStatus
-	(*MirrorDiscovery)(nil),            // 223: felix.rpc.MirrorDiscovery
-	(*MirrorSchedules)(nil),            // 224: felix.rpc.MirrorSchedules
-	(*MirrorNote)(nil),                 // 225: felix.rpc.MirrorNote
-	(*MirrorSkipped)(nil),              // 226: felix.rpc.MirrorSkipped
-	(*PutMirror)(nil),                  // 227: felix.rpc.PutMirror
-	(*StopMirror)(nil),                 // 228: felix.rpc.StopMirror
-	(*CancelPromotion)(nil),            // 229: felix.rpc.CancelPromotion
-	(*EndPromotion)(nil),               // 230: felix.rpc.EndPromotion
-	(*EndSchemaImport)(nil),            // 231: felix.rpc.EndSchemaImport
-	(*Cutover)(nil),                    // 232: felix.rpc.Cutover
-	(*MirrorRegistry)(nil),             // 233: felix.rpc.MirrorRegistry
-	(*Mirror)(nil),                     // 234: felix.rpc.Mirror
-	(*MirrorSource)(nil),               // 235: felix.rpc.MirrorSource
-	(*PauseMirror)(nil),                // 236: felix.rpc.PauseMirror
-	(*DeleteMirror)(nil),               // 237: felix.rpc.DeleteMirror
-	(*SyncMirror)(nil),                 // 238: felix.rpc.SyncMirror
-	(*SourceSettings)(nil),             // 239: felix.rpc.SourceSettings
-	(*SourceTopic)(nil),                // 240: felix.rpc.SourceTopic
-	(*NewSourceTopic)(nil),             // 241: felix.rpc.NewSourceTopic
-	(*ReportTierStore)(nil),            // 242: felix.rpc.ReportTierStore
-	(*RecordCommits)(nil),              // 243: felix.rpc.RecordCommits
-	(*RecordDelay)(nil),                // 244: felix.rpc.RecordDelay
-	(*ClaimTierStore)(nil),             // 245: felix.rpc.ClaimTierStore
-	(*UpdateTier)(nil),                 // 246: felix.rpc.UpdateTier
-	(*FinishTierDeletion)(nil),         // 247: felix.rpc.FinishTierDeletion
-	(*Tier)(nil),                       // 248: felix.rpc.Tier
-	(*EpochStart)(nil),                 // 249: felix.rpc.EpochStart
-	(*TakeoverStart)(nil),              // 250: felix.rpc.TakeoverStart
-	(*TierStore)(nil),                  // 251: felix.rpc.TierStore
-	(*Claim)(nil),                      // 252: felix.rpc.Claim
-	(*TierDeletion)(nil),               // 253: felix.rpc.TierDeletion
-	(*ReportMirroredShard)(nil),        // 254: felix.rpc.ReportMirroredShard
-	(*AbortedTransaction)(nil),         // 255: felix.rpc.AbortedTransaction
-	nil,                                // 256: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 257: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 258: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 259: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 260: felix.rpc.TenantUsage.NamespacesEntry
-	(*ShardTimes_ShardTime)(nil),       // 261: felix.rpc.ShardTimes.ShardTime
-	(*PublishRequest_Body)(nil),        // 262: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 263: felix.rpc.PublishResults.Result
-	(*FindIDsRequest_Body)(nil),        // 264: felix.rpc.FindIDsRequest.Body
-	(*FoundIDs_Result)(nil),            // 265: felix.rpc.FoundIDs.Result
-	(*CacheRequest_Call)(nil),          // 266: felix.rpc.CacheRequest.Call
-	(*CacheRequest_CallWithSteps)(nil), // 267: felix.rpc.CacheRequest.CallWithSteps
-	(*CacheRequest_Body)(nil),          // 268: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 269: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 270: felix.rpc.CacheOutcomes.Outcome
-	(*HTTPRequest_RecordID)(nil),       // 271: felix.rpc.HTTPRequest.RecordID
-	(*HTTPRequest_Delivery)(nil),       // 272: felix.rpc.HTTPRequest.Delivery
-	(*HTTPRequest_Operation)(nil),      // 273: felix.rpc.HTTPRequest.Operation
-	(*HTTPResult_RecordOutcome)(nil),   // 274: felix.rpc.HTTPResult.RecordOutcome
-	(*HTTPResult_Outcome)(nil),         // 275: felix.rpc.HTTPResult.Outcome
-	(*ActionQuery_Position)(nil),       // 276: felix.rpc.ActionQuery.Position
-	(*ActionState_RecordCount)(nil),    // 277: felix.rpc.ActionState.RecordCount
-	(*ActionState_Queue)(nil),          // 278: felix.rpc.ActionState.Queue
-	(*ReleasedItems_Item)(nil),         // 279: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 280: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 281: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 282: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 283: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 284: felix.rpc.ResolveRequest.Transaction
-	(*JobHeader_Grant)(nil),            // 285: felix.rpc.JobHeader.Grant
-	(*JobClaimCall_Body)(nil),          // 286: felix.rpc.JobClaimCall.Body
-	(*JobUpdateCall_Body)(nil),         // 287: felix.rpc.JobUpdateCall.Body
-	(*JobCancelCall_Body)(nil),         // 288: felix.rpc.JobCancelCall.Body
-	(*JobListCall_Body)(nil),           // 289: felix.rpc.JobListCall.Body
-	(*DeadLetterCall_Body)(nil),        // 290: felix.rpc.DeadLetterCall.Body
-	(*Job_Failure)(nil),                // 291: felix.rpc.Job.Failure
-	(*Job_Header)(nil),                 // 292: felix.rpc.Job.Header
-	(*Job_Record)(nil),                 // 293: felix.rpc.Job.Record
-	(*ScheduleDefinition_Timing)(nil),  // 294: felix.rpc.ScheduleDefinition.Timing
-	(*ScheduleDefinition_Header)(nil),  // 295: felix.rpc.ScheduleDefinition.Header
-	nil,                                // 296: felix.rpc.QueueGroups.GroupsEntry
-	(*QueueInfo_Deletion)(nil),         // 297: felix.rpc.QueueInfo.Deletion
-	(*LagResponse_Point)(nil),          // 298: felix.rpc.LagResponse.Point
-	(*LagResponse_Series)(nil),         // 299: felix.rpc.LagResponse.Series
-	(*NodeActivity_Bucket)(nil),        // 300: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 301: felix.rpc.Proposal.Guard
-	nil,                                // 302: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 303: felix.rpc.Topic.OverridesEntry
-	nil,                                // 304: felix.rpc.SourceSettings.ValuesEntry
-	nil,                                // 305: felix.rpc.SourceTopic.ConfigsEntry
+	(*JobPublishCall)(nil),             // 72: felix.rpc.JobPublishCall
+	(*JobPublishResult)(nil),           // 73: felix.rpc.JobPublishResult
+	(*JobManageCall)(nil),              // 74: felix.rpc.JobManageCall
+	(*JobHeader)(nil),                  // 75: felix.rpc.JobHeader
+	(*JobClaimCall)(nil),               // 76: felix.rpc.JobClaimCall
+	(*JobAwaitCall)(nil),               // 77: felix.rpc.JobAwaitCall
+	(*JobUpdateCall)(nil),              // 78: felix.rpc.JobUpdateCall
+	(*JobCountCall)(nil),               // 79: felix.rpc.JobCountCall
+	(*JobCancelCall)(nil),              // 80: felix.rpc.JobCancelCall
+	(*JobListCall)(nil),                // 81: felix.rpc.JobListCall
+	(*DeadLetterCall)(nil),             // 82: felix.rpc.DeadLetterCall
+	(*Job)(nil),                        // 83: felix.rpc.Job
+	(*JobClaimResult)(nil),             // 84: felix.rpc.JobClaimResult
+	(*JobUpdateResult)(nil),            // 85: felix.rpc.JobUpdateResult
+	(*JobCounts)(nil),                  // 86: felix.rpc.JobCounts
+	(*JobPage)(nil),                    // 87: felix.rpc.JobPage
+	(*NeedsMemoryError)(nil),           // 88: felix.rpc.NeedsMemoryError
+	(*QueueCheckpoint)(nil),            // 89: felix.rpc.QueueCheckpoint
+	(*QueuePageQuery)(nil),             // 90: felix.rpc.QueuePageQuery
+	(*QueuePage)(nil),                  // 91: felix.rpc.QueuePage
+	(*QueuePageUpdate)(nil),            // 92: felix.rpc.QueuePageUpdate
+	(*QueuePageResult)(nil),            // 93: felix.rpc.QueuePageResult
+	(*ScheduleCheckpoint)(nil),         // 94: felix.rpc.ScheduleCheckpoint
+	(*SchedulePageUpdate)(nil),         // 95: felix.rpc.SchedulePageUpdate
+	(*ScheduleDefinition)(nil),         // 96: felix.rpc.ScheduleDefinition
+	(*ShareSubscriptionQuery)(nil),     // 97: felix.rpc.ShareSubscriptionQuery
+	(*ShareSubscription)(nil),          // 98: felix.rpc.ShareSubscription
+	(*WorkerLockRequest)(nil),          // 99: felix.rpc.WorkerLockRequest
+	(*WorkerLockResponse)(nil),         // 100: felix.rpc.WorkerLockResponse
+	(*QueueRef)(nil),                   // 101: felix.rpc.QueueRef
+	(*QueueSeek)(nil),                  // 102: felix.rpc.QueueSeek
+	(*QueueGroups)(nil),                // 103: felix.rpc.QueueGroups
+	(*QueueInfo)(nil),                  // 104: felix.rpc.QueueInfo
+	(*DeadLetter)(nil),                 // 105: felix.rpc.DeadLetter
+	(*DeadLetterList)(nil),             // 106: felix.rpc.DeadLetterList
+	(*DeadLetterCopy)(nil),             // 107: felix.rpc.DeadLetterCopy
+	(*DeadLetterQuery)(nil),            // 108: felix.rpc.DeadLetterQuery
+	(*BackupRead)(nil),                 // 109: felix.rpc.BackupRead
+	(*BackupCut)(nil),                  // 110: felix.rpc.BackupCut
+	(*LagRequest)(nil),                 // 111: felix.rpc.LagRequest
+	(*LagResponse)(nil),                // 112: felix.rpc.LagResponse
+	(*NodeActivity)(nil),               // 113: felix.rpc.NodeActivity
+	(*SignedRequest)(nil),              // 114: felix.rpc.SignedRequest
+	(*SecretKey)(nil),                  // 115: felix.rpc.SecretKey
+	(*FeedRequest)(nil),                // 116: felix.rpc.FeedRequest
+	(*FeedResponse)(nil),               // 117: felix.rpc.FeedResponse
+	(*MemberList)(nil),                 // 118: felix.rpc.MemberList
+	(*Member)(nil),                     // 119: felix.rpc.Member
+	(*Leadership)(nil),                 // 120: felix.rpc.Leadership
+	(*Proposal)(nil),                   // 121: felix.rpc.Proposal
+	(*ClientCredential)(nil),           // 122: felix.rpc.ClientCredential
+	(*Command)(nil),                    // 123: felix.rpc.Command
+	(*ChangeSQSQueue)(nil),             // 124: felix.rpc.ChangeSQSQueue
+	(*EnableKeyPairs)(nil),             // 125: felix.rpc.EnableKeyPairs
+	(*AbandonShard)(nil),               // 126: felix.rpc.AbandonShard
+	(*ActivateSigningKey)(nil),         // 127: felix.rpc.ActivateSigningKey
+	(*AllocateProducerIDs)(nil),        // 128: felix.rpc.AllocateProducerIDs
+	(*AlterCredentials)(nil),           // 129: felix.rpc.AlterCredentials
+	(*AlterPartitions)(nil),            // 130: felix.rpc.AlterPartitions
+	(*ChangeACLs)(nil),                 // 131: felix.rpc.ChangeACLs
+	(*CreateLogin)(nil),                // 132: felix.rpc.CreateLogin
+	(*CreateNamespace)(nil),            // 133: felix.rpc.CreateNamespace
+	(*CreatePartitions)(nil),           // 134: felix.rpc.CreatePartitions
+	(*CreateResources)(nil),            // 135: felix.rpc.CreateResources
+	(*CreateStreams)(nil),              // 136: felix.rpc.CreateStreams
+	(*CreateTenant)(nil),               // 137: felix.rpc.CreateTenant
+	(*CreateTopics)(nil),               // 138: felix.rpc.CreateTopics
+	(*CreateUser)(nil),                 // 139: felix.rpc.CreateUser
+	(*DeleteCache)(nil),                // 140: felix.rpc.DeleteCache
+	(*DeleteGrouping)(nil),             // 141: felix.rpc.DeleteGrouping
+	(*DeleteIssuer)(nil),               // 142: felix.rpc.DeleteIssuer
+	(*DeleteNamespace)(nil),            // 143: felix.rpc.DeleteNamespace
+	(*DeletePolicy)(nil),               // 144: felix.rpc.DeletePolicy
+	(*DeleteTenant)(nil),               // 145: felix.rpc.DeleteTenant
+	(*DeleteTopics)(nil),               // 146: felix.rpc.DeleteTopics
+	(*DeleteUser)(nil),                 // 147: felix.rpc.DeleteUser
+	(*DrainNode)(nil),                  // 148: felix.rpc.DrainNode
+	(*FinalizeFeature)(nil),            // 149: felix.rpc.FinalizeFeature
+	(*FinalizeMetadataVersion)(nil),    // 150: felix.rpc.FinalizeMetadataVersion
+	(*InitializeTenant)(nil),           // 151: felix.rpc.InitializeTenant
+	(*MoveShards)(nil),                 // 152: felix.rpc.MoveShards
+	(*PausePlacement)(nil),             // 153: felix.rpc.PausePlacement
+	(*PlaceCache)(nil),                 // 154: felix.rpc.PlaceCache
+	(*PutGrouping)(nil),                // 155: felix.rpc.PutGrouping
+	(*PutIssuer)(nil),                  // 156: felix.rpc.PutIssuer
+	(*PutPolicy)(nil),                  // 157: felix.rpc.PutPolicy
+	(*PutSigningKey)(nil),              // 158: felix.rpc.PutSigningKey
+	(*ReassignPartitions)(nil),         // 159: felix.rpc.ReassignPartitions
+	(*RefreshLogin)(nil),               // 160: felix.rpc.RefreshLogin
+	(*RegisterNode)(nil),               // 161: felix.rpc.RegisterNode
+	(*RemoveNode)(nil),                 // 162: felix.rpc.RemoveNode
+	(*RevokeNode)(nil),                 // 163: felix.rpc.RevokeNode
+	(*ReportLostReplicas)(nil),         // 164: felix.rpc.ReportLostReplicas
+	(*ReportMissingLogs)(nil),          // 165: felix.rpc.ReportMissingLogs
+	(*MissingLog)(nil),                 // 166: felix.rpc.MissingLog
+	(*ReportLaterEpochs)(nil),          // 167: felix.rpc.ReportLaterEpochs
+	(*LaterEpoch)(nil),                 // 168: felix.rpc.LaterEpoch
+	(*RetireSigningKey)(nil),           // 169: felix.rpc.RetireSigningKey
+	(*RevokePrincipal)(nil),            // 170: felix.rpc.RevokePrincipal
+	(*SetClientQuotas)(nil),            // 171: felix.rpc.SetClientQuotas
+	(*SetGroupConfig)(nil),             // 172: felix.rpc.SetGroupConfig
+	(*DeadLetterGrant)(nil),            // 173: felix.rpc.DeadLetterGrant
+	(*SetNodeSettings)(nil),            // 174: felix.rpc.SetNodeSettings
+	(*SetQuota)(nil),                   // 175: felix.rpc.SetQuota
+	(*SetTopicConfigs)(nil),            // 176: felix.rpc.SetTopicConfigs
+	(*SetTopicDefaults)(nil),           // 177: felix.rpc.SetTopicDefaults
+	(*StartRebalance)(nil),             // 178: felix.rpc.StartRebalance
+	(*StopNode)(nil),                   // 179: felix.rpc.StopNode
+	(*ThrottleMoves)(nil),              // 180: felix.rpc.ThrottleMoves
+	(*ThrottleNode)(nil),               // 181: felix.rpc.ThrottleNode
+	(*UpdateCache)(nil),                // 182: felix.rpc.UpdateCache
+	(*UpdateStream)(nil),               // 183: felix.rpc.UpdateStream
+	(*Credential)(nil),                 // 184: felix.rpc.Credential
+	(*PartitionChange)(nil),            // 185: felix.rpc.PartitionChange
+	(*Login)(nil),                      // 186: felix.rpc.Login
+	(*NewPartitions)(nil),              // 187: felix.rpc.NewPartitions
+	(*NewStream)(nil),                  // 188: felix.rpc.NewStream
+	(*NewCache)(nil),                   // 189: felix.rpc.NewCache
+	(*NewSigningKey)(nil),              // 190: felix.rpc.NewSigningKey
+	(*NewTopic)(nil),                   // 191: felix.rpc.NewTopic
+	(*User)(nil),                       // 192: felix.rpc.User
+	(*Policy)(nil),                     // 193: felix.rpc.Policy
+	(*Grouping)(nil),                   // 194: felix.rpc.Grouping
+	(*TopicRef)(nil),                   // 195: felix.rpc.TopicRef
+	(*Issuer)(nil),                     // 196: felix.rpc.Issuer
+	(*ShardMove)(nil),                  // 197: felix.rpc.ShardMove
+	(*MoveLimits)(nil),                 // 198: felix.rpc.MoveLimits
+	(*Reassignment)(nil),               // 199: felix.rpc.Reassignment
+	(*Revocation)(nil),                 // 200: felix.rpc.Revocation
+	(*QuotaChange)(nil),                // 201: felix.rpc.QuotaChange
+	(*ConfigChange)(nil),               // 202: felix.rpc.ConfigChange
+	(*NodeSettings)(nil),               // 203: felix.rpc.NodeSettings
+	(*Scope)(nil),                      // 204: felix.rpc.Scope
+	(*TopicConfigChange)(nil),          // 205: felix.rpc.TopicConfigChange
+	(*Retention)(nil),                  // 206: felix.rpc.Retention
+	(*Result)(nil),                     // 207: felix.rpc.Result
+	(*QuotaEntity)(nil),                // 208: felix.rpc.QuotaEntity
+	(*RateChange)(nil),                 // 209: felix.rpc.RateChange
+	(*ItemResult)(nil),                 // 210: felix.rpc.ItemResult
+	(*Node)(nil),                       // 211: felix.rpc.Node
+	(*QuotaName)(nil),                  // 212: felix.rpc.QuotaName
+	(*Topic)(nil),                      // 213: felix.rpc.Topic
+	(*Cache)(nil),                      // 214: felix.rpc.Cache
+	(*Partition)(nil),                  // 215: felix.rpc.Partition
+	(*Transient)(nil),                  // 216: felix.rpc.Transient
+	(*Replacement)(nil),                // 217: felix.rpc.Replacement
+	(*MirrorReport)(nil),               // 218: felix.rpc.MirrorReport
+	(*WaitingGroup)(nil),               // 219: felix.rpc.WaitingGroup
+	(*CopiedGroup)(nil),                // 220: felix.rpc.CopiedGroup
+	(*CopyResult)(nil),                 // 221: felix.rpc.CopyResult
+	(*CopiedGroupsQuery)(nil),          // 222: felix.rpc.CopiedGroupsQuery
+	(*CopiedGroupList)(nil),            // 223: felix.rpc.CopiedGroupList
+	(*CopiedGroupTopics)(nil),          // 224: felix.rpc.CopiedGroupTopics
+	(*QueueFollowResult)(nil),          // 225: felix.rpc.QueueFollowResult
+	(*WrittenTopic)(nil),               // 226: felix.rpc.WrittenTopic
+	(*CopiedOffset)(nil),               // 227: felix.rpc.CopiedOffset
+	(*AppliedSnapshot)(nil),            // 228: felix.rpc.AppliedSnapshot
+	(*MirrorShardStatus)(nil),          // 229: felix.rpc.MirrorShardStatus
+	(*MirrorDiscovery)(nil),            // 230: felix.rpc.MirrorDiscovery
+	(*MirrorSchedules)(nil),            // 231: felix.rpc.MirrorSchedules
+	(*MirrorNote)(nil),                 // 232: felix.rpc.MirrorNote
+	(*MirrorSkipped)(nil),              // 233: felix.rpc.MirrorSkipped
+	(*PutMirror)(nil),                  // 234: felix.rpc.PutMirror
+	(*StopMirror)(nil),                 // 235: felix.rpc.StopMirror
+	(*CancelPromotion)(nil),            // 236: felix.rpc.CancelPromotion
+	(*EndPromotion)(nil),               // 237: felix.rpc.EndPromotion
+	(*EndSchemaImport)(nil),            // 238: felix.rpc.EndSchemaImport
+	(*Cutover)(nil),                    // 239: felix.rpc.Cutover
+	(*MirrorRegistry)(nil),             // 240: felix.rpc.MirrorRegistry
+	(*Mirror)(nil),                     // 241: felix.rpc.Mirror
+	(*MirrorSource)(nil),               // 242: felix.rpc.MirrorSource
+	(*PauseMirror)(nil),                // 243: felix.rpc.PauseMirror
+	(*DeleteMirror)(nil),               // 244: felix.rpc.DeleteMirror
+	(*SyncMirror)(nil),                 // 245: felix.rpc.SyncMirror
+	(*SourceSettings)(nil),             // 246: felix.rpc.SourceSettings
+	(*SourceTopic)(nil),                // 247: felix.rpc.SourceTopic
+	(*NewSourceTopic)(nil),             // 248: felix.rpc.NewSourceTopic
+	(*ReportTierStore)(nil),            // 249: felix.rpc.ReportTierStore
+	(*RecordCommits)(nil),              // 250: felix.rpc.RecordCommits
+	(*RecordDelay)(nil),                // 251: felix.rpc.RecordDelay
+	(*ClaimTierStore)(nil),             // 252: felix.rpc.ClaimTierStore
+	(*UpdateTier)(nil),                 // 253: felix.rpc.UpdateTier
+	(*FinishTierDeletion)(nil),         // 254: felix.rpc.FinishTierDeletion
+	(*Tier)(nil),                       // 255: felix.rpc.Tier
+	(*EpochStart)(nil),                 // 256: felix.rpc.EpochStart
+	(*TakeoverStart)(nil),              // 257: felix.rpc.TakeoverStart
+	(*TierStore)(nil),                  // 258: felix.rpc.TierStore
+	(*Claim)(nil),                      // 259: felix.rpc.Claim
+	(*TierDeletion)(nil),               // 260: felix.rpc.TierDeletion
+	(*ReportMirroredShard)(nil),        // 261: felix.rpc.ReportMirroredShard
+	(*AbortedTransaction)(nil),         // 262: felix.rpc.AbortedTransaction
+	nil,                                // 263: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 264: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 265: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 266: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 267: felix.rpc.TenantUsage.NamespacesEntry
+	(*ShardTimes_ShardTime)(nil),       // 268: felix.rpc.ShardTimes.ShardTime
+	(*PublishRequest_Body)(nil),        // 269: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 270: felix.rpc.PublishResults.Result
+	(*FindIDsRequest_Body)(nil),        // 271: felix.rpc.FindIDsRequest.Body
+	(*FoundIDs_Result)(nil),            // 272: felix.rpc.FoundIDs.Result
+	(*CacheRequest_Call)(nil),          // 273: felix.rpc.CacheRequest.Call
+	(*CacheRequest_CallWithSteps)(nil), // 274: felix.rpc.CacheRequest.CallWithSteps
+	(*CacheRequest_Body)(nil),          // 275: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 276: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 277: felix.rpc.CacheOutcomes.Outcome
+	(*HTTPRequest_RecordID)(nil),       // 278: felix.rpc.HTTPRequest.RecordID
+	(*HTTPRequest_Delivery)(nil),       // 279: felix.rpc.HTTPRequest.Delivery
+	(*HTTPRequest_Operation)(nil),      // 280: felix.rpc.HTTPRequest.Operation
+	(*HTTPResult_RecordOutcome)(nil),   // 281: felix.rpc.HTTPResult.RecordOutcome
+	(*HTTPResult_Outcome)(nil),         // 282: felix.rpc.HTTPResult.Outcome
+	(*ActionQuery_Position)(nil),       // 283: felix.rpc.ActionQuery.Position
+	(*ActionState_RecordCount)(nil),    // 284: felix.rpc.ActionState.RecordCount
+	(*ActionState_Queue)(nil),          // 285: felix.rpc.ActionState.Queue
+	(*ReleasedItems_Item)(nil),         // 286: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 287: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 288: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 289: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 290: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 291: felix.rpc.ResolveRequest.Transaction
+	(*JobPublishCall_Body)(nil),        // 292: felix.rpc.JobPublishCall.Body
+	(*JobHeader_Grant)(nil),            // 293: felix.rpc.JobHeader.Grant
+	(*JobClaimCall_Body)(nil),          // 294: felix.rpc.JobClaimCall.Body
+	(*JobUpdateCall_Body)(nil),         // 295: felix.rpc.JobUpdateCall.Body
+	(*JobCancelCall_Body)(nil),         // 296: felix.rpc.JobCancelCall.Body
+	(*JobListCall_Body)(nil),           // 297: felix.rpc.JobListCall.Body
+	(*DeadLetterCall_Body)(nil),        // 298: felix.rpc.DeadLetterCall.Body
+	(*Job_Failure)(nil),                // 299: felix.rpc.Job.Failure
+	(*Job_Header)(nil),                 // 300: felix.rpc.Job.Header
+	(*Job_Record)(nil),                 // 301: felix.rpc.Job.Record
+	(*ScheduleDefinition_Timing)(nil),  // 302: felix.rpc.ScheduleDefinition.Timing
+	(*ScheduleDefinition_Header)(nil),  // 303: felix.rpc.ScheduleDefinition.Header
+	nil,                                // 304: felix.rpc.QueueGroups.GroupsEntry
+	(*QueueInfo_Deletion)(nil),         // 305: felix.rpc.QueueInfo.Deletion
+	(*LagResponse_Point)(nil),          // 306: felix.rpc.LagResponse.Point
+	(*LagResponse_Series)(nil),         // 307: felix.rpc.LagResponse.Series
+	(*NodeActivity_Bucket)(nil),        // 308: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 309: felix.rpc.Proposal.Guard
+	nil,                                // 310: felix.rpc.ChangeSQSQueue.AttributesEntry
+	nil,                                // 311: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 312: felix.rpc.Topic.OverridesEntry
+	nil,                                // 313: felix.rpc.SourceSettings.ValuesEntry
+	nil,                                // 314: felix.rpc.SourceTopic.ConfigsEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	256, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	263, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
 	24,  // 2: felix.rpc.SchemaCheck.queries:type_name -> felix.rpc.SchemaQuery
-	117, // 3: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
+	122, // 3: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
 	27,  // 4: felix.rpc.SchemaRequest.verified:type_name -> felix.rpc.SchemaClient
 	29,  // 5: felix.rpc.DiskReport.largest:type_name -> felix.rpc.ReplicaSize
 	8,   // 6: felix.rpc.ReplicaSize.shard:type_name -> felix.rpc.ShardID
@@ -23382,443 +23984,462 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	37,  // 16: felix.rpc.TierCheckRequest.accept:type_name -> felix.rpc.OffsetRange
 	37,  // 17: felix.rpc.TierCheck.lost:type_name -> felix.rpc.OffsetRange
 	8,   // 18: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	257, // 19: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	258, // 20: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	259, // 21: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	260, // 22: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
-	261, // 23: felix.rpc.ShardTimes.queries:type_name -> felix.rpc.ShardTimes.ShardTime
+	264, // 19: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	265, // 20: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	266, // 21: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	267, // 22: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	268, // 23: felix.rpc.ShardTimes.queries:type_name -> felix.rpc.ShardTimes.ShardTime
 	50,  // 24: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
 	51,  // 25: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	262, // 26: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	263, // 27: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	269, // 26: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	270, // 27: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	51,  // 28: felix.rpc.FindIDsRequest.route:type_name -> felix.rpc.Route
-	264, // 29: felix.rpc.FindIDsRequest.body:type_name -> felix.rpc.FindIDsRequest.Body
-	265, // 30: felix.rpc.FoundIDs.results:type_name -> felix.rpc.FoundIDs.Result
+	271, // 29: felix.rpc.FindIDsRequest.body:type_name -> felix.rpc.FindIDsRequest.Body
+	272, // 30: felix.rpc.FoundIDs.results:type_name -> felix.rpc.FoundIDs.Result
 	51,  // 31: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	268, // 32: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	270, // 33: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
-	117, // 34: felix.rpc.HTTPRequest.credential:type_name -> felix.rpc.ClientCredential
-	273, // 35: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
-	275, // 36: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
-	269, // 37: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
-	274, // 38: felix.rpc.HTTPResult.published:type_name -> felix.rpc.HTTPResult.RecordOutcome
-	80,  // 39: felix.rpc.HTTPResult.jobs:type_name -> felix.rpc.Job
+	275, // 32: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	277, // 33: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	122, // 34: felix.rpc.HTTPRequest.credential:type_name -> felix.rpc.ClientCredential
+	280, // 35: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
+	282, // 36: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
+	276, // 37: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
+	281, // 38: felix.rpc.HTTPResult.published:type_name -> felix.rpc.HTTPResult.RecordOutcome
+	83,  // 39: felix.rpc.HTTPResult.jobs:type_name -> felix.rpc.Job
 	8,   // 40: felix.rpc.ActionQuery.shard:type_name -> felix.rpc.ShardID
-	276, // 41: felix.rpc.ActionQuery.position:type_name -> felix.rpc.ActionQuery.Position
-	277, // 42: felix.rpc.ActionState.records:type_name -> felix.rpc.ActionState.RecordCount
-	278, // 43: felix.rpc.ActionState.queues:type_name -> felix.rpc.ActionState.Queue
+	283, // 41: felix.rpc.ActionQuery.position:type_name -> felix.rpc.ActionQuery.Position
+	284, // 42: felix.rpc.ActionState.records:type_name -> felix.rpc.ActionState.RecordCount
+	285, // 43: felix.rpc.ActionState.queues:type_name -> felix.rpc.ActionState.Queue
 	8,   // 44: felix.rpc.ActionChange.shard:type_name -> felix.rpc.ShardID
 	8,   // 45: felix.rpc.ScheduleAuthorsRequest.shard:type_name -> felix.rpc.ShardID
 	8,   // 46: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	279, // 47: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	280, // 48: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	281, // 49: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	286, // 47: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	287, // 48: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	288, // 49: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
 	8,   // 50: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
 	8,   // 51: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	282, // 52: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	283, // 53: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	289, // 52: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	290, // 53: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
 	9,   // 54: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	284, // 55: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	291, // 55: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
 	8,   // 56: felix.rpc.QueueReservation.shard:type_name -> felix.rpc.ShardID
-	285, // 57: felix.rpc.JobHeader.grant:type_name -> felix.rpc.JobHeader.Grant
-	117, // 58: felix.rpc.JobHeader.credential:type_name -> felix.rpc.ClientCredential
-	72,  // 59: felix.rpc.JobClaimCall.header:type_name -> felix.rpc.JobHeader
-	286, // 60: felix.rpc.JobClaimCall.body:type_name -> felix.rpc.JobClaimCall.Body
-	72,  // 61: felix.rpc.JobAwaitCall.header:type_name -> felix.rpc.JobHeader
-	0,   // 62: felix.rpc.JobAwaitCall.body:type_name -> felix.rpc.Empty
-	72,  // 63: felix.rpc.JobUpdateCall.header:type_name -> felix.rpc.JobHeader
-	287, // 64: felix.rpc.JobUpdateCall.body:type_name -> felix.rpc.JobUpdateCall.Body
-	72,  // 65: felix.rpc.JobCountCall.header:type_name -> felix.rpc.JobHeader
-	0,   // 66: felix.rpc.JobCountCall.body:type_name -> felix.rpc.Empty
-	72,  // 67: felix.rpc.JobCancelCall.header:type_name -> felix.rpc.JobHeader
-	288, // 68: felix.rpc.JobCancelCall.body:type_name -> felix.rpc.JobCancelCall.Body
-	72,  // 69: felix.rpc.JobListCall.header:type_name -> felix.rpc.JobHeader
-	289, // 70: felix.rpc.JobListCall.body:type_name -> felix.rpc.JobListCall.Body
-	72,  // 71: felix.rpc.DeadLetterCall.header:type_name -> felix.rpc.JobHeader
-	290, // 72: felix.rpc.DeadLetterCall.body:type_name -> felix.rpc.DeadLetterCall.Body
-	291, // 73: felix.rpc.Job.failure:type_name -> felix.rpc.Job.Failure
-	293, // 74: felix.rpc.Job.record:type_name -> felix.rpc.Job.Record
-	80,  // 75: felix.rpc.JobClaimResult.jobs:type_name -> felix.rpc.Job
-	275, // 76: felix.rpc.JobClaimResult.failures:type_name -> felix.rpc.HTTPResult.Outcome
-	275, // 77: felix.rpc.JobUpdateResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
-	80,  // 78: felix.rpc.JobPage.jobs:type_name -> felix.rpc.Job
-	8,   // 79: felix.rpc.QueuePageQuery.shard:type_name -> felix.rpc.ShardID
-	86,  // 80: felix.rpc.QueuePageQuery.since:type_name -> felix.rpc.QueueCheckpoint
-	8,   // 81: felix.rpc.QueuePageUpdate.shard:type_name -> felix.rpc.ShardID
-	86,  // 82: felix.rpc.QueuePageResult.checkpoint:type_name -> felix.rpc.QueueCheckpoint
-	294, // 83: felix.rpc.ScheduleDefinition.timing:type_name -> felix.rpc.ScheduleDefinition.Timing
-	295, // 84: felix.rpc.ScheduleDefinition.headers:type_name -> felix.rpc.ScheduleDefinition.Header
-	8,   // 85: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
-	8,   // 86: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	296, // 87: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
-	297, // 88: felix.rpc.QueueInfo.deletion:type_name -> felix.rpc.QueueInfo.Deletion
-	102, // 89: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
-	8,   // 90: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
-	8,   // 91: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
-	8,   // 92: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
-	8,   // 93: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
-	8,   // 94: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	299, // 95: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
-	300, // 96: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
-	114, // 97: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
-	114, // 98: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
-	118, // 99: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	301, // 100: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
-	117, // 101: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
-	119, // 102: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
-	120, // 103: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
-	121, // 104: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
-	122, // 105: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
-	123, // 106: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
-	125, // 107: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
-	126, // 108: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
-	127, // 109: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
-	128, // 110: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
-	129, // 111: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
-	130, // 112: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
-	131, // 113: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
-	132, // 114: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
-	133, // 115: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
-	134, // 116: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
-	135, // 117: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
-	136, // 118: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
-	137, // 119: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
-	138, // 120: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
-	139, // 121: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
-	140, // 122: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
-	141, // 123: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
-	142, // 124: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
-	143, // 125: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
-	144, // 126: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
-	145, // 127: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
-	146, // 128: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
-	147, // 129: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
-	148, // 130: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
-	149, // 131: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
-	150, // 132: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
-	151, // 133: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
-	152, // 134: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
-	153, // 135: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
-	154, // 136: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
-	155, // 137: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
-	157, // 138: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
-	162, // 139: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
-	156, // 140: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
-	163, // 141: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
-	164, // 142: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
-	165, // 143: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
-	167, // 144: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
-	168, // 145: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
-	169, // 146: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
-	170, // 147: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
-	171, // 148: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
-	172, // 149: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
-	173, // 150: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
-	174, // 151: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
-	175, // 152: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
-	176, // 153: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
-	124, // 154: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	227, // 155: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
-	236, // 156: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
-	237, // 157: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
-	238, // 158: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
-	254, // 159: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
-	228, // 160: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
-	230, // 161: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
-	231, // 162: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
-	242, // 163: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
-	246, // 164: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
-	247, // 165: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
-	245, // 166: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
-	243, // 167: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
-	229, // 168: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
-	158, // 169: felix.rpc.Command.report_missing_logs:type_name -> felix.rpc.ReportMissingLogs
-	160, // 170: felix.rpc.Command.report_later_epochs:type_name -> felix.rpc.ReportLaterEpochs
-	244, // 171: felix.rpc.Command.record_delay:type_name -> felix.rpc.RecordDelay
-	177, // 172: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	177, // 173: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	178, // 174: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	186, // 175: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
-	186, // 176: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
-	179, // 177: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	180, // 178: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	181, // 179: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	182, // 180: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	181, // 181: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	183, // 182: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	184, // 183: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	185, // 184: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	186, // 185: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	187, // 186: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	186, // 187: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	188, // 188: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	183, // 189: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	186, // 190: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	187, // 191: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	189, // 192: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	190, // 193: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	191, // 194: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	187, // 195: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	189, // 196: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	186, // 197: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	183, // 198: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	192, // 199: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
-	8,   // 200: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	159, // 201: felix.rpc.ReportMissingLogs.logs:type_name -> felix.rpc.MissingLog
-	8,   // 202: felix.rpc.MissingLog.shard:type_name -> felix.rpc.ShardID
-	161, // 203: felix.rpc.ReportLaterEpochs.logs:type_name -> felix.rpc.LaterEpoch
-	8,   // 204: felix.rpc.LaterEpoch.shard:type_name -> felix.rpc.ShardID
-	193, // 205: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	194, // 206: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	195, // 207: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	166, // 208: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
-	196, // 209: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	197, // 210: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	198, // 211: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	195, // 212: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	188, // 213: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	188, // 214: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	7,   // 215: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	188, // 216: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	199, // 217: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	188, // 218: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	7,   // 219: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	302, // 220: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	177, // 221: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	7,   // 222: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	201, // 223: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	202, // 224: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	188, // 225: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	195, // 226: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	203, // 227: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	204, // 228: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	9,   // 229: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	205, // 230: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	205, // 231: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	9,   // 232: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	206, // 233: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	207, // 234: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	196, // 235: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	303, // 236: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	208, // 237: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	209, // 238: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	210, // 239: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
-	222, // 240: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
-	223, // 241: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
-	212, // 242: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
-	220, // 243: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
-	220, // 244: felix.rpc.CopiedGroup.queues:type_name -> felix.rpc.CopiedOffset
-	8,   // 245: felix.rpc.CopiedGroup.with_state:type_name -> felix.rpc.ShardID
-	217, // 246: felix.rpc.CopiedGroupList.groups:type_name -> felix.rpc.CopiedGroupTopics
-	8,   // 247: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
-	212, // 248: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
-	220, // 249: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
-	212, // 250: felix.rpc.AppliedSnapshot.unreadable:type_name -> felix.rpc.WaitingGroup
-	212, // 251: felix.rpc.AppliedSnapshot.abandoned:type_name -> felix.rpc.WaitingGroup
-	8,   // 252: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
-	226, // 253: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
-	226, // 254: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
-	219, // 255: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
-	225, // 256: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
-	225, // 257: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
-	224, // 258: felix.rpc.MirrorDiscovery.schedules:type_name -> felix.rpc.MirrorSchedules
-	225, // 259: felix.rpc.MirrorDiscovery.omitted_settings:type_name -> felix.rpc.MirrorNote
-	234, // 260: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
-	232, // 261: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
-	232, // 262: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
-	235, // 263: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
-	233, // 264: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
-	232, // 265: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
-	240, // 266: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
-	239, // 267: felix.rpc.SyncMirror.settings:type_name -> felix.rpc.SourceSettings
-	304, // 268: felix.rpc.SourceSettings.values:type_name -> felix.rpc.SourceSettings.ValuesEntry
-	305, // 269: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
-	241, // 270: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
-	251, // 271: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
-	252, // 272: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
-	8,   // 273: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
-	248, // 274: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
-	253, // 275: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
-	249, // 276: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
-	250, // 277: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
-	255, // 278: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
-	45,  // 279: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	45,  // 280: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	45,  // 281: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	46,  // 282: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	8,   // 283: felix.rpc.ShardTimes.ShardTime.shard:type_name -> felix.rpc.ShardID
-	9,   // 284: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	271, // 285: felix.rpc.FindIDsRequest.Body.ids:type_name -> felix.rpc.HTTPRequest.RecordID
-	274, // 286: felix.rpc.FoundIDs.Result.outcomes:type_name -> felix.rpc.HTTPResult.RecordOutcome
-	266, // 287: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
-	266, // 288: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
-	267, // 289: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
-	9,   // 290: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	269, // 291: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	269, // 292: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
-	272, // 293: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
-	266, // 294: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
-	271, // 295: felix.rpc.HTTPRequest.Operation.ids:type_name -> felix.rpc.HTTPRequest.RecordID
-	93,  // 296: felix.rpc.HTTPRequest.Operation.schedule:type_name -> felix.rpc.ScheduleDefinition
-	9,   // 297: felix.rpc.HTTPResult.RecordOutcome.err:type_name -> felix.rpc.Error
-	9,   // 298: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
-	8,   // 299: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	8,   // 300: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	272, // 301: felix.rpc.JobUpdateCall.Body.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
-	292, // 302: felix.rpc.Job.Record.headers:type_name -> felix.rpc.Job.Header
-	101, // 303: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	298, // 304: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
-	17,  // 305: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 306: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 307: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	19,  // 308: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 309: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	21,  // 310: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	26,  // 311: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	23,  // 312: felix.rpc.Schemas.Check:input_type -> felix.rpc.SchemaCheck
-	0,   // 313: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	30,  // 314: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 315: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	36,  // 316: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
-	36,  // 317: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
-	38,  // 318: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
-	0,   // 319: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
-	6,   // 320: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	43,  // 321: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 322: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	4,   // 323: felix.rpc.Broker.SchemaRejections:input_type -> felix.rpc.Bytes
-	47,  // 324: felix.rpc.Broker.RecordsSince:input_type -> felix.rpc.ShardTimes
-	8,   // 325: felix.rpc.Broker.OldestRecord:input_type -> felix.rpc.ShardID
-	52,  // 326: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	54,  // 327: felix.rpc.Streams.FindIDs:input_type -> felix.rpc.FindIDsRequest
-	56,  // 328: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	58,  // 329: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
-	58,  // 330: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
-	60,  // 331: felix.rpc.Actions.Inspect:input_type -> felix.rpc.ActionQuery
-	62,  // 332: felix.rpc.Actions.Apply:input_type -> felix.rpc.ActionChange
-	64,  // 333: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	63,  // 334: felix.rpc.Release.ScheduleAuthors:input_type -> felix.rpc.ScheduleAuthorsRequest
-	66,  // 335: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	68,  // 336: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	70,  // 337: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	8,   // 338: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	105, // 339: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	98,  // 340: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	99,  // 341: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	98,  // 342: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	104, // 343: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
-	99,  // 344: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
-	99,  // 345: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
-	96,  // 346: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
-	87,  // 347: felix.rpc.Queues.ReadPage:input_type -> felix.rpc.QueuePageQuery
-	89,  // 348: felix.rpc.Queues.ApplyPage:input_type -> felix.rpc.QueuePageUpdate
-	99,  // 349: felix.rpc.Queues.CreateIfEmpty:input_type -> felix.rpc.QueueSeek
-	71,  // 350: felix.rpc.Queues.Reserve:input_type -> felix.rpc.QueueReservation
-	98,  // 351: felix.rpc.Queues.Unreserve:input_type -> felix.rpc.QueueRef
-	73,  // 352: felix.rpc.Jobs.Claim:input_type -> felix.rpc.JobClaimCall
-	74,  // 353: felix.rpc.Jobs.Await:input_type -> felix.rpc.JobAwaitCall
-	75,  // 354: felix.rpc.Jobs.Update:input_type -> felix.rpc.JobUpdateCall
-	76,  // 355: felix.rpc.Jobs.Count:input_type -> felix.rpc.JobCountCall
-	77,  // 356: felix.rpc.Jobs.Cancel:input_type -> felix.rpc.JobCancelCall
-	78,  // 357: felix.rpc.Jobs.List:input_type -> felix.rpc.JobListCall
-	79,  // 358: felix.rpc.Jobs.ChangeDeadLetters:input_type -> felix.rpc.DeadLetterCall
-	92,  // 359: felix.rpc.Schedules.ApplyPage:input_type -> felix.rpc.SchedulePageUpdate
-	94,  // 360: felix.rpc.ShareGroups.Subscription:input_type -> felix.rpc.ShareSubscriptionQuery
-	106, // 361: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	107, // 362: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 363: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 364: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	108, // 365: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
-	116, // 366: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 367: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	111, // 368: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 369: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 370: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 371: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 372: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 373: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 374: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
-	213, // 375: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
-	215, // 376: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
-	221, // 377: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
-	0,   // 378: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 379: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	18,  // 380: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 381: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 382: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 383: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	22,  // 384: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	25,  // 385: felix.rpc.Schemas.Check:output_type -> felix.rpc.SchemaCheckResults
-	33,  // 386: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	31,  // 387: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 388: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	40,  // 389: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
-	40,  // 390: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
-	39,  // 391: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
-	28,  // 392: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
-	44,  // 393: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 394: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	49,  // 395: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	42,  // 396: felix.rpc.Broker.SchemaRejections:output_type -> felix.rpc.SchemaRejectionSummary
-	48,  // 397: felix.rpc.Broker.RecordsSince:output_type -> felix.rpc.RecordCounts
-	1,   // 398: felix.rpc.Broker.OldestRecord:output_type -> felix.rpc.Int64
-	53,  // 399: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	55,  // 400: felix.rpc.Streams.FindIDs:output_type -> felix.rpc.FoundIDs
-	57,  // 401: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	59,  // 402: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
-	59,  // 403: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
-	61,  // 404: felix.rpc.Actions.Inspect:output_type -> felix.rpc.ActionState
-	0,   // 405: felix.rpc.Actions.Apply:output_type -> felix.rpc.Empty
-	65,  // 406: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	6,   // 407: felix.rpc.Release.ScheduleAuthors:output_type -> felix.rpc.Strings
-	67,  // 408: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	69,  // 409: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 410: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	100, // 411: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	103, // 412: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
-	101, // 413: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 414: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 415: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	0,   // 416: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
-	218, // 417: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
-	0,   // 418: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
-	97,  // 419: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
-	88,  // 420: felix.rpc.Queues.ReadPage:output_type -> felix.rpc.QueuePage
-	90,  // 421: felix.rpc.Queues.ApplyPage:output_type -> felix.rpc.QueuePageResult
-	0,   // 422: felix.rpc.Queues.CreateIfEmpty:output_type -> felix.rpc.Empty
-	0,   // 423: felix.rpc.Queues.Reserve:output_type -> felix.rpc.Empty
-	0,   // 424: felix.rpc.Queues.Unreserve:output_type -> felix.rpc.Empty
-	81,  // 425: felix.rpc.Jobs.Claim:output_type -> felix.rpc.JobClaimResult
-	0,   // 426: felix.rpc.Jobs.Await:output_type -> felix.rpc.Empty
-	82,  // 427: felix.rpc.Jobs.Update:output_type -> felix.rpc.JobUpdateResult
-	83,  // 428: felix.rpc.Jobs.Count:output_type -> felix.rpc.JobCounts
-	3,   // 429: felix.rpc.Jobs.Cancel:output_type -> felix.rpc.String
-	84,  // 430: felix.rpc.Jobs.List:output_type -> felix.rpc.JobPage
-	1,   // 431: felix.rpc.Jobs.ChangeDeadLetters:output_type -> felix.rpc.Int64
-	91,  // 432: felix.rpc.Schedules.ApplyPage:output_type -> felix.rpc.ScheduleCheckpoint
-	95,  // 433: felix.rpc.ShareGroups.Subscription:output_type -> felix.rpc.ShareSubscription
-	4,   // 434: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 435: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 436: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	110, // 437: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	109, // 438: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
-	200, // 439: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 440: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	112, // 441: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 442: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	113, // 443: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 444: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	115, // 445: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 446: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	211, // 447: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
-	214, // 448: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
-	216, // 449: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
-	0,   // 450: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
-	378, // [378:451] is the sub-list for method output_type
-	305, // [305:378] is the sub-list for method input_type
-	305, // [305:305] is the sub-list for extension type_name
-	305, // [305:305] is the sub-list for extension extendee
-	0,   // [0:305] is the sub-list for field type_name
+	75,  // 57: felix.rpc.JobPublishCall.header:type_name -> felix.rpc.JobHeader
+	292, // 58: felix.rpc.JobPublishCall.body:type_name -> felix.rpc.JobPublishCall.Body
+	281, // 59: felix.rpc.JobPublishResult.outcomes:type_name -> felix.rpc.HTTPResult.RecordOutcome
+	75,  // 60: felix.rpc.JobManageCall.header:type_name -> felix.rpc.JobHeader
+	293, // 61: felix.rpc.JobHeader.grant:type_name -> felix.rpc.JobHeader.Grant
+	122, // 62: felix.rpc.JobHeader.credential:type_name -> felix.rpc.ClientCredential
+	75,  // 63: felix.rpc.JobClaimCall.header:type_name -> felix.rpc.JobHeader
+	294, // 64: felix.rpc.JobClaimCall.body:type_name -> felix.rpc.JobClaimCall.Body
+	75,  // 65: felix.rpc.JobAwaitCall.header:type_name -> felix.rpc.JobHeader
+	0,   // 66: felix.rpc.JobAwaitCall.body:type_name -> felix.rpc.Empty
+	75,  // 67: felix.rpc.JobUpdateCall.header:type_name -> felix.rpc.JobHeader
+	295, // 68: felix.rpc.JobUpdateCall.body:type_name -> felix.rpc.JobUpdateCall.Body
+	75,  // 69: felix.rpc.JobCountCall.header:type_name -> felix.rpc.JobHeader
+	0,   // 70: felix.rpc.JobCountCall.body:type_name -> felix.rpc.Empty
+	75,  // 71: felix.rpc.JobCancelCall.header:type_name -> felix.rpc.JobHeader
+	296, // 72: felix.rpc.JobCancelCall.body:type_name -> felix.rpc.JobCancelCall.Body
+	75,  // 73: felix.rpc.JobListCall.header:type_name -> felix.rpc.JobHeader
+	297, // 74: felix.rpc.JobListCall.body:type_name -> felix.rpc.JobListCall.Body
+	75,  // 75: felix.rpc.DeadLetterCall.header:type_name -> felix.rpc.JobHeader
+	298, // 76: felix.rpc.DeadLetterCall.body:type_name -> felix.rpc.DeadLetterCall.Body
+	299, // 77: felix.rpc.Job.failure:type_name -> felix.rpc.Job.Failure
+	301, // 78: felix.rpc.Job.record:type_name -> felix.rpc.Job.Record
+	83,  // 79: felix.rpc.JobClaimResult.jobs:type_name -> felix.rpc.Job
+	282, // 80: felix.rpc.JobClaimResult.failures:type_name -> felix.rpc.HTTPResult.Outcome
+	282, // 81: felix.rpc.JobUpdateResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
+	83,  // 82: felix.rpc.JobPage.jobs:type_name -> felix.rpc.Job
+	8,   // 83: felix.rpc.QueuePageQuery.shard:type_name -> felix.rpc.ShardID
+	89,  // 84: felix.rpc.QueuePageQuery.since:type_name -> felix.rpc.QueueCheckpoint
+	8,   // 85: felix.rpc.QueuePageUpdate.shard:type_name -> felix.rpc.ShardID
+	89,  // 86: felix.rpc.QueuePageResult.checkpoint:type_name -> felix.rpc.QueueCheckpoint
+	302, // 87: felix.rpc.ScheduleDefinition.timing:type_name -> felix.rpc.ScheduleDefinition.Timing
+	303, // 88: felix.rpc.ScheduleDefinition.headers:type_name -> felix.rpc.ScheduleDefinition.Header
+	8,   // 89: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
+	8,   // 90: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
+	304, // 91: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	305, // 92: felix.rpc.QueueInfo.deletion:type_name -> felix.rpc.QueueInfo.Deletion
+	105, // 93: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
+	8,   // 94: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
+	8,   // 95: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
+	8,   // 96: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
+	8,   // 97: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
+	8,   // 98: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
+	307, // 99: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
+	308, // 100: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	119, // 101: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
+	119, // 102: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
+	123, // 103: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
+	309, // 104: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	122, // 105: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
+	126, // 106: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
+	127, // 107: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
+	128, // 108: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
+	129, // 109: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
+	130, // 110: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
+	132, // 111: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
+	133, // 112: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
+	134, // 113: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
+	135, // 114: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
+	136, // 115: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
+	137, // 116: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
+	138, // 117: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
+	139, // 118: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
+	140, // 119: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
+	141, // 120: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
+	142, // 121: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
+	143, // 122: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
+	144, // 123: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
+	145, // 124: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
+	146, // 125: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
+	147, // 126: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
+	148, // 127: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
+	149, // 128: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
+	150, // 129: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
+	151, // 130: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
+	152, // 131: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
+	153, // 132: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
+	154, // 133: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
+	155, // 134: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
+	156, // 135: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
+	157, // 136: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
+	158, // 137: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
+	159, // 138: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
+	160, // 139: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
+	161, // 140: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
+	162, // 141: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
+	164, // 142: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
+	169, // 143: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
+	163, // 144: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
+	170, // 145: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
+	171, // 146: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
+	172, // 147: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
+	174, // 148: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
+	175, // 149: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
+	176, // 150: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
+	177, // 151: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
+	178, // 152: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
+	179, // 153: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
+	180, // 154: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
+	181, // 155: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
+	182, // 156: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
+	183, // 157: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
+	131, // 158: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
+	234, // 159: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
+	243, // 160: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
+	244, // 161: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
+	245, // 162: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
+	261, // 163: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
+	235, // 164: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
+	237, // 165: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
+	238, // 166: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
+	249, // 167: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
+	253, // 168: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
+	254, // 169: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
+	252, // 170: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
+	250, // 171: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
+	236, // 172: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
+	165, // 173: felix.rpc.Command.report_missing_logs:type_name -> felix.rpc.ReportMissingLogs
+	167, // 174: felix.rpc.Command.report_later_epochs:type_name -> felix.rpc.ReportLaterEpochs
+	251, // 175: felix.rpc.Command.record_delay:type_name -> felix.rpc.RecordDelay
+	124, // 176: felix.rpc.Command.change_sqs_queue:type_name -> felix.rpc.ChangeSQSQueue
+	125, // 177: felix.rpc.Command.enable_key_pairs:type_name -> felix.rpc.EnableKeyPairs
+	191, // 178: felix.rpc.ChangeSQSQueue.topic:type_name -> felix.rpc.NewTopic
+	310, // 179: felix.rpc.ChangeSQSQueue.attributes:type_name -> felix.rpc.ChangeSQSQueue.AttributesEntry
+	202, // 180: felix.rpc.ChangeSQSQueue.settings:type_name -> felix.rpc.ConfigChange
+	190, // 181: felix.rpc.EnableKeyPairs.key:type_name -> felix.rpc.NewSigningKey
+	184, // 182: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	184, // 183: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	185, // 184: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	193, // 185: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
+	193, // 186: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
+	186, // 187: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	187, // 188: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	188, // 189: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	189, // 190: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	188, // 191: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	190, // 192: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	191, // 193: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	192, // 194: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	193, // 195: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	194, // 196: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	193, // 197: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	195, // 198: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	190, // 199: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	193, // 200: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	194, // 201: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	196, // 202: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	197, // 203: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	198, // 204: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	194, // 205: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	196, // 206: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	193, // 207: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	190, // 208: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	199, // 209: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	8,   // 210: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
+	166, // 211: felix.rpc.ReportMissingLogs.logs:type_name -> felix.rpc.MissingLog
+	8,   // 212: felix.rpc.MissingLog.shard:type_name -> felix.rpc.ShardID
+	168, // 213: felix.rpc.ReportLaterEpochs.logs:type_name -> felix.rpc.LaterEpoch
+	8,   // 214: felix.rpc.LaterEpoch.shard:type_name -> felix.rpc.ShardID
+	200, // 215: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	201, // 216: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	202, // 217: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	173, // 218: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
+	203, // 219: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	204, // 220: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	205, // 221: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	202, // 222: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	195, // 223: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	195, // 224: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	7,   // 225: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	195, // 226: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	206, // 227: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	195, // 228: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	7,   // 229: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	311, // 230: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	184, // 231: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	7,   // 232: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	208, // 233: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	209, // 234: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	195, // 235: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	202, // 236: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	210, // 237: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	211, // 238: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	9,   // 239: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	212, // 240: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	212, // 241: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	9,   // 242: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	213, // 243: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	214, // 244: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	203, // 245: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	312, // 246: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	215, // 247: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	216, // 248: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	217, // 249: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
+	229, // 250: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
+	230, // 251: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
+	219, // 252: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
+	227, // 253: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
+	227, // 254: felix.rpc.CopiedGroup.queues:type_name -> felix.rpc.CopiedOffset
+	8,   // 255: felix.rpc.CopiedGroup.with_state:type_name -> felix.rpc.ShardID
+	224, // 256: felix.rpc.CopiedGroupList.groups:type_name -> felix.rpc.CopiedGroupTopics
+	8,   // 257: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
+	219, // 258: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
+	227, // 259: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
+	219, // 260: felix.rpc.AppliedSnapshot.unreadable:type_name -> felix.rpc.WaitingGroup
+	219, // 261: felix.rpc.AppliedSnapshot.abandoned:type_name -> felix.rpc.WaitingGroup
+	8,   // 262: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
+	233, // 263: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
+	233, // 264: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
+	226, // 265: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
+	232, // 266: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
+	232, // 267: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
+	231, // 268: felix.rpc.MirrorDiscovery.schedules:type_name -> felix.rpc.MirrorSchedules
+	232, // 269: felix.rpc.MirrorDiscovery.omitted_settings:type_name -> felix.rpc.MirrorNote
+	241, // 270: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
+	239, // 271: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
+	239, // 272: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
+	242, // 273: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
+	240, // 274: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
+	239, // 275: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
+	247, // 276: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
+	246, // 277: felix.rpc.SyncMirror.settings:type_name -> felix.rpc.SourceSettings
+	313, // 278: felix.rpc.SourceSettings.values:type_name -> felix.rpc.SourceSettings.ValuesEntry
+	314, // 279: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
+	248, // 280: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
+	258, // 281: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
+	259, // 282: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
+	8,   // 283: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
+	255, // 284: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
+	260, // 285: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
+	256, // 286: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
+	257, // 287: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
+	262, // 288: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
+	45,  // 289: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	45,  // 290: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	45,  // 291: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	46,  // 292: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	8,   // 293: felix.rpc.ShardTimes.ShardTime.shard:type_name -> felix.rpc.ShardID
+	9,   // 294: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	278, // 295: felix.rpc.FindIDsRequest.Body.ids:type_name -> felix.rpc.HTTPRequest.RecordID
+	281, // 296: felix.rpc.FoundIDs.Result.outcomes:type_name -> felix.rpc.HTTPResult.RecordOutcome
+	273, // 297: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
+	273, // 298: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
+	274, // 299: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
+	9,   // 300: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	276, // 301: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	276, // 302: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
+	279, // 303: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
+	273, // 304: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
+	278, // 305: felix.rpc.HTTPRequest.Operation.ids:type_name -> felix.rpc.HTTPRequest.RecordID
+	96,  // 306: felix.rpc.HTTPRequest.Operation.schedule:type_name -> felix.rpc.ScheduleDefinition
+	9,   // 307: felix.rpc.HTTPResult.RecordOutcome.err:type_name -> felix.rpc.Error
+	9,   // 308: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
+	8,   // 309: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	8,   // 310: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	278, // 311: felix.rpc.JobPublishCall.Body.ids:type_name -> felix.rpc.HTTPRequest.RecordID
+	279, // 312: felix.rpc.JobUpdateCall.Body.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
+	300, // 313: felix.rpc.Job.Record.headers:type_name -> felix.rpc.Job.Header
+	104, // 314: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	306, // 315: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
+	17,  // 316: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 317: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 318: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	19,  // 319: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 320: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	21,  // 321: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	26,  // 322: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	23,  // 323: felix.rpc.Schemas.Check:input_type -> felix.rpc.SchemaCheck
+	0,   // 324: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	30,  // 325: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 326: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	36,  // 327: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
+	36,  // 328: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
+	38,  // 329: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
+	0,   // 330: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
+	6,   // 331: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	43,  // 332: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 333: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	4,   // 334: felix.rpc.Broker.SchemaRejections:input_type -> felix.rpc.Bytes
+	47,  // 335: felix.rpc.Broker.RecordsSince:input_type -> felix.rpc.ShardTimes
+	8,   // 336: felix.rpc.Broker.OldestRecord:input_type -> felix.rpc.ShardID
+	52,  // 337: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	54,  // 338: felix.rpc.Streams.FindIDs:input_type -> felix.rpc.FindIDsRequest
+	56,  // 339: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	58,  // 340: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
+	58,  // 341: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
+	60,  // 342: felix.rpc.Actions.Inspect:input_type -> felix.rpc.ActionQuery
+	62,  // 343: felix.rpc.Actions.Apply:input_type -> felix.rpc.ActionChange
+	64,  // 344: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	63,  // 345: felix.rpc.Release.ScheduleAuthors:input_type -> felix.rpc.ScheduleAuthorsRequest
+	66,  // 346: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	68,  // 347: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	70,  // 348: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	8,   // 349: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	108, // 350: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	101, // 351: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	102, // 352: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	101, // 353: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	107, // 354: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
+	102, // 355: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
+	102, // 356: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
+	99,  // 357: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
+	90,  // 358: felix.rpc.Queues.ReadPage:input_type -> felix.rpc.QueuePageQuery
+	92,  // 359: felix.rpc.Queues.ApplyPage:input_type -> felix.rpc.QueuePageUpdate
+	102, // 360: felix.rpc.Queues.CreateIfEmpty:input_type -> felix.rpc.QueueSeek
+	71,  // 361: felix.rpc.Queues.Reserve:input_type -> felix.rpc.QueueReservation
+	101, // 362: felix.rpc.Queues.Unreserve:input_type -> felix.rpc.QueueRef
+	76,  // 363: felix.rpc.Jobs.Claim:input_type -> felix.rpc.JobClaimCall
+	77,  // 364: felix.rpc.Jobs.Await:input_type -> felix.rpc.JobAwaitCall
+	78,  // 365: felix.rpc.Jobs.Update:input_type -> felix.rpc.JobUpdateCall
+	79,  // 366: felix.rpc.Jobs.Count:input_type -> felix.rpc.JobCountCall
+	80,  // 367: felix.rpc.Jobs.Cancel:input_type -> felix.rpc.JobCancelCall
+	81,  // 368: felix.rpc.Jobs.List:input_type -> felix.rpc.JobListCall
+	82,  // 369: felix.rpc.Jobs.ChangeDeadLetters:input_type -> felix.rpc.DeadLetterCall
+	72,  // 370: felix.rpc.Jobs.Publish:input_type -> felix.rpc.JobPublishCall
+	79,  // 371: felix.rpc.Jobs.Size:input_type -> felix.rpc.JobCountCall
+	74,  // 372: felix.rpc.Jobs.Manage:input_type -> felix.rpc.JobManageCall
+	95,  // 373: felix.rpc.Schedules.ApplyPage:input_type -> felix.rpc.SchedulePageUpdate
+	97,  // 374: felix.rpc.ShareGroups.Subscription:input_type -> felix.rpc.ShareSubscriptionQuery
+	109, // 375: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	110, // 376: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 377: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 378: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	111, // 379: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
+	121, // 380: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 381: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	116, // 382: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 383: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 384: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 385: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 386: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 387: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	114, // 388: felix.rpc.Controller.VerifySignature:input_type -> felix.rpc.SignedRequest
+	0,   // 389: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
+	220, // 390: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
+	222, // 391: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
+	228, // 392: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
+	0,   // 393: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 394: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 395: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 396: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 397: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 398: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 399: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	25,  // 400: felix.rpc.Schemas.Check:output_type -> felix.rpc.SchemaCheckResults
+	33,  // 401: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	31,  // 402: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 403: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	40,  // 404: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
+	40,  // 405: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
+	39,  // 406: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
+	28,  // 407: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
+	44,  // 408: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 409: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	49,  // 410: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	42,  // 411: felix.rpc.Broker.SchemaRejections:output_type -> felix.rpc.SchemaRejectionSummary
+	48,  // 412: felix.rpc.Broker.RecordsSince:output_type -> felix.rpc.RecordCounts
+	1,   // 413: felix.rpc.Broker.OldestRecord:output_type -> felix.rpc.Int64
+	53,  // 414: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	55,  // 415: felix.rpc.Streams.FindIDs:output_type -> felix.rpc.FoundIDs
+	57,  // 416: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	59,  // 417: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
+	59,  // 418: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
+	61,  // 419: felix.rpc.Actions.Inspect:output_type -> felix.rpc.ActionState
+	0,   // 420: felix.rpc.Actions.Apply:output_type -> felix.rpc.Empty
+	65,  // 421: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	6,   // 422: felix.rpc.Release.ScheduleAuthors:output_type -> felix.rpc.Strings
+	67,  // 423: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	69,  // 424: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 425: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	103, // 426: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	106, // 427: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	104, // 428: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 429: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 430: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 431: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	225, // 432: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
+	0,   // 433: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
+	100, // 434: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
+	91,  // 435: felix.rpc.Queues.ReadPage:output_type -> felix.rpc.QueuePage
+	93,  // 436: felix.rpc.Queues.ApplyPage:output_type -> felix.rpc.QueuePageResult
+	0,   // 437: felix.rpc.Queues.CreateIfEmpty:output_type -> felix.rpc.Empty
+	0,   // 438: felix.rpc.Queues.Reserve:output_type -> felix.rpc.Empty
+	0,   // 439: felix.rpc.Queues.Unreserve:output_type -> felix.rpc.Empty
+	84,  // 440: felix.rpc.Jobs.Claim:output_type -> felix.rpc.JobClaimResult
+	0,   // 441: felix.rpc.Jobs.Await:output_type -> felix.rpc.Empty
+	85,  // 442: felix.rpc.Jobs.Update:output_type -> felix.rpc.JobUpdateResult
+	86,  // 443: felix.rpc.Jobs.Count:output_type -> felix.rpc.JobCounts
+	3,   // 444: felix.rpc.Jobs.Cancel:output_type -> felix.rpc.String
+	87,  // 445: felix.rpc.Jobs.List:output_type -> felix.rpc.JobPage
+	1,   // 446: felix.rpc.Jobs.ChangeDeadLetters:output_type -> felix.rpc.Int64
+	73,  // 447: felix.rpc.Jobs.Publish:output_type -> felix.rpc.JobPublishResult
+	86,  // 448: felix.rpc.Jobs.Size:output_type -> felix.rpc.JobCounts
+	0,   // 449: felix.rpc.Jobs.Manage:output_type -> felix.rpc.Empty
+	94,  // 450: felix.rpc.Schedules.ApplyPage:output_type -> felix.rpc.ScheduleCheckpoint
+	98,  // 451: felix.rpc.ShareGroups.Subscription:output_type -> felix.rpc.ShareSubscription
+	4,   // 452: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 453: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 454: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	113, // 455: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	112, // 456: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
+	207, // 457: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 458: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	117, // 459: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 460: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	118, // 461: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 462: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	120, // 463: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 464: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	115, // 465: felix.rpc.Controller.VerifySignature:output_type -> felix.rpc.SecretKey
+	218, // 466: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
+	221, // 467: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
+	223, // 468: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
+	0,   // 469: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
+	393, // [393:470] is the sub-list for method output_type
+	316, // [316:393] is the sub-list for method input_type
+	316, // [316:316] is the sub-list for extension type_name
+	316, // [316:316] is the sub-list for extension extendee
+	0,   // [0:316] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -23826,7 +24447,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 	if File_internal_rpc_internal_rpcpb_rpc_proto != nil {
 		return
 	}
-	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118].OneofWrappers = []any{
+	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123].OneofWrappers = []any{
 		(*Command_AbandonShard)(nil),
 		(*Command_ActivateSigningKey)(nil),
 		(*Command_AllocateProducerIds)(nil),
@@ -23897,6 +24518,8 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 		(*Command_ReportMissingLogs)(nil),
 		(*Command_ReportLaterEpochs)(nil),
 		(*Command_RecordDelay)(nil),
+		(*Command_ChangeSqsQueue)(nil),
+		(*Command_EnableKeyPairs)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -23904,7 +24527,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   306,
+			NumMessages:   315,
 			NumExtensions: 0,
 			NumServices:   21,
 		},
