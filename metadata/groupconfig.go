@@ -11,6 +11,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
+	"github.com/felixlog/felix/queue/queuetypes"
 )
 
 const maxConfiguredGroupBytes = 1024
@@ -160,7 +161,7 @@ func (s SetGroupConfig) applyChanges(m *Image) (*GroupConfig, error) {
 			return nil, err
 		}
 	}
-	if c.Values[QueueMaxAttempts] == Unlimited { // 0.4.0 would apply its default instead
+	if c.Values[QueueMaxAttempts] == queuetypes.Unlimited { // 0.4.0 would apply its default instead
 		if err := m.MetadataVersion().Require(MetadataV4, "unlimited attempts"); err != nil {
 			return nil, err
 		}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"math"
 	"regexp"
 	"slices"
 	"strconv"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/metadata/kafkaconfig"
+	"github.com/felixlog/felix/queue/queuetypes"
 )
 
 // Names of a queue's own settings.
@@ -69,7 +69,7 @@ var queueSettings = []GroupSetting{
 	},
 	{
 		Name: QueueMaxAttempts, Type: kafkaconfig.TypeInt, parse: parseAttempts,
-		Doc: "Deliveries before a job becomes a dead letter, or " + Unlimited + ".",
+		Doc: "Deliveries before a job becomes a dead letter, or " + queuetypes.Unlimited + ".",
 	},
 	intSetting(QueueMaxInFlight, "", 1, maxQueueInFlight, "Claimed jobs in each shard."),
 	enumSetting(QueueOrder, kafkaconfig.TypeString, orderDoc, OrderNone, OrderKey),
@@ -116,19 +116,13 @@ func intSetting(name, def string, low, high int, doc string) GroupSetting {
 	return GroupSetting{Name: name, Doc: doc, Type: kafkaconfig.TypeInt, Default: def, parse: parse}
 }
 
-// Unlimited is the value of QueueMaxAttempts with which no job runs out of attempts. UnlimitedAttempts is its number.
-const (
-	Unlimited         = "unlimited"
-	UnlimitedAttempts = math.MaxInt32
-)
-
 func parseAttempts(value string) (string, error) {
-	if value == Unlimited || value == strconv.Itoa(UnlimitedAttempts) {
-		return Unlimited, nil
+	if value == queuetypes.Unlimited || value == strconv.Itoa(queuetypes.UnlimitedAttempts) {
+		return queuetypes.Unlimited, nil
 	}
 	value, err := intSetting("", "", 1, maxQueueAttempts, "").parse(value)
 	if err != nil {
-		return "", fmt.Errorf("%w, or %s", err, Unlimited)
+		return "", fmt.Errorf("%w, or %s", err, queuetypes.Unlimited)
 	}
 	return value, nil
 }
@@ -225,8 +219,8 @@ func (c *GroupConfig) QueueSettings() QueueSettings {
 	if c.Values[QueueBackoffMs] == "0" {
 		s.Backoff = NoBackoff
 	}
-	if c.Values[QueueMaxAttempts] == Unlimited {
-		s.MaxAttempts = UnlimitedAttempts
+	if c.Values[QueueMaxAttempts] == queuetypes.Unlimited {
+		s.MaxAttempts = queuetypes.UnlimitedAttempts
 	}
 	return s
 }

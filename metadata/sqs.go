@@ -11,6 +11,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
+	"github.com/felixlog/felix/queue/queuetypes"
 )
 
 // This file defines what makes a queue an SQS queue. See docs/reference/sqs.md.
@@ -214,7 +215,7 @@ func newSQSSettings(fifo bool) []kafkaconfig.ConfigChange {
 	return []kafkaconfig.ConfigChange{
 		{Name: QueueVisibilityMs, Op: kafkaconfig.ConfigSet, Value: "30000"},
 		{Name: QueueOrder, Op: kafkaconfig.ConfigSet, Value: order},
-		{Name: QueueMaxAttempts, Op: kafkaconfig.ConfigSet, Value: Unlimited},
+		{Name: QueueMaxAttempts, Op: kafkaconfig.ConfigSet, Value: queuetypes.Unlimited},
 		{Name: QueueMaxInFlight, Op: kafkaconfig.ConfigSet, Value: "120000"},
 	}
 }

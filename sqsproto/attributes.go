@@ -12,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
+	"github.com/felixlog/felix/queue/queuetypes"
 )
 
 // The attributes of a queue, apart from metadata.SQSAttributes.
@@ -138,7 +139,7 @@ func parseRedrivePolicy(cmd *metadata.ChangeSQSQueue, text string) (canonical st
 	if p.Target == "" && p.Count == nil {
 		cmd.Settings = append(cmd.Settings,
 			kafkaconfig.ConfigChange{Name: metadata.QueueDeadLetterTopic, Op: kafkaconfig.ConfigDelete})
-		set(cmd, metadata.QueueMaxAttempts, metadata.Unlimited)
+		set(cmd, metadata.QueueMaxAttempts, queuetypes.Unlimited)
 		return "", nil
 	}
 	target := p.Target[strings.LastIndexByte(p.Target, ':')+1:]

@@ -40,7 +40,8 @@ func userActions() map[string]action {
 	}
 	actions := ruleActions()
 	actions["rotate"] = action{
-		command: func(r *request) command { return felixctl("user", "rotate").arg(name(r)) }, run: rotateSecret,
+		command: func(r *request) command { return felixctl("user", "rotate").arg(name(r)).on("key-pair", wantsKeyPair(r)) },
+		run: rotateSecret,
 	}
 	actions["finish"] = revokeSecret("finish", "previous", "Revoked the old password.")
 	actions["cancel"] = revokeSecret("cancel", "next", "Revoked the new password.")
@@ -124,8 +125,18 @@ func loadUser(r *request) (any, error) {
 	return page, err
 }
 
+func wantsKeyPair(r *request) bool { return r.value("key-pair") != "" }
+
+// secretQuery returns the query of a request that generates a secret.
+func secretQuery(r *request) string {
+	if wantsKeyPair(r) {
+		return "?key_pair=true"
+	}
+	return ""
+}
+
 func createUserCommand(r *request) command {
-	c := felixctl("user", "create").arg(r.value("name"))
+	c := felixctl("user", "create").arg(r.value("name")).on("key-pair", wantsKeyPair(r))
 	for _, role := range splitList(r.value("roles")) {
 		c = c.flag("role", role)
 	}
@@ -138,16 +149,18 @@ func createUser(r *request) (outcome, error) {
 	if err := r.checkRoles(in.Roles...); err != nil {
 		return outcome{}, err
 	}
-	err := r.rest(http.MethodPost, r.tenantPath("users"), in, &created)
+	err := r.rest(http.MethodPost, r.tenantPath("users")+secretQuery(r), in, &created)
 	return outcome{
-		message: "Created user " + in.Name + ".", secret: created.Secret, next: link("access", "users", in.Name),
+		message: "Created user " + in.Name + ".", secret: created.Secret, keyPair: created.KeyPair.Environment(),
+		next: link("access", "users", in.Name),
 	}, err
 }
 
 func rotateSecret(r *request) (outcome, error) {
 	var created apitypes.UserSecret
-	err := r.rest(http.MethodPost, r.tenantPath("users", r.path("user"), "secrets"), nil, &created)
+	err := r.rest(http.MethodPost, r.tenantPath("users", r.path("user"), "secrets")+secretQuery(r), nil, &created)
 	return outcome{
 		message: "Generated a new password. The old one works until you revoke it.", secret: created.Secret,
+		keyPair: created.KeyPair.Environment(),
 	}, err
 }

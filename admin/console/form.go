@@ -35,12 +35,13 @@ func (a action) checked(check func(*request) error) action {
 type outcome struct {
 	message string
 	secret  string // shown once
+	keyPair string // likewise
 	next    string // the page to show; the default is the form's page
 }
 
 // flash is the message about an action on the page that follows it.
 type flash struct {
-	Message, Secret, Command string
+	Message, Secret, KeyPair, Command string
 	Repeated                 bool // the form was sent again, and the message is about its first submission
 }
 
@@ -81,7 +82,9 @@ func (r *request) submit() error {
 	} else if err != nil {
 		return r.show(err)
 	}
-	r.session.swapFlash(&flash{Message: out.message, Secret: out.secret, Command: command, Repeated: repeated})
+	r.session.swapFlash(&flash{
+		Message: out.message, Secret: out.secret, KeyPair: out.keyPair, Command: command, Repeated: repeated,
+	})
 	r.redirect(cmp.Or(out.next, (&view{request: r}).With("dialog", "")))
 	return nil
 }

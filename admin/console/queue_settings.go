@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/units"
+	"github.com/felixlog/felix/queue/queuetypes"
 )
 
 // queueField is a field of the form for a queue's settings.
@@ -24,9 +25,17 @@ type queueField struct {
 
 var queueFields = []queueField{
 	{
-		Name: "max-attempts", Label: "Maximum attempts", Help: "Deliveries before a job becomes a dead letter.",
-		format: func(l apitypes.QueueLimits) string { return formatQueueLimit(units.Count, l.MaxAttempts) },
+		Name: "max-attempts", Label: "Maximum attempts", Help: "Deliveries before a job becomes a dead letter, or unlimited.",
+		format: func(l apitypes.QueueLimits) string {
+			if l.MaxAttempts == 0 {
+				return ""
+			}
+			return queuetypes.FormatAttempts(l.MaxAttempts)
+		},
 		parse: func(_ *request, text string, p *apitypes.QueueSettingsPatch) error {
+			if text == queuetypes.Unlimited {
+				text = strconv.Itoa(queuetypes.UnlimitedAttempts)
+			}
 			return parseQueueLimit(units.Count, text, &p.MaxAttempts)
 		},
 	},

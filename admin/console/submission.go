@@ -140,7 +140,7 @@ func (r *request) runOnce(a action) (out outcome, repeated bool, err error) {
 	}
 	out = s.outcome
 	if now().Sub(s.finished) > secretRepeatTime {
-		out.secret = ""
+		out.secret, out.keyPair = "", ""
 	}
 	return out, true, s.err
 }

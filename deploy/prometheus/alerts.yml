@@ -280,6 +280,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} ended a transaction that its coordinator had lost. Check its log."
+      # The workers see only empty responses.
+      - alert: FelixSQSReceivesFail
+        expr: rate(felix_sqs_failed_receives_total[2m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "SQS workers of {{ $labels.instance }} get no messages, because a queue is unavailable or a quota is exceeded. Its log names the cause."
       - alert: FelixQueueStopped
         expr: |
           sum without (instance, pod) (felix_queue_due_jobs) > 0

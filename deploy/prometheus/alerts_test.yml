@@ -428,6 +428,14 @@ tests:
         exp_samples: [{labels: '{alertname="FelixQueueDeadLetters",cluster="bad"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'felix_sqs_failed_receives_total{job="felix",cluster="good"}', values: '0x25 40x35'}
+      - {series: 'felix_sqs_failed_receives_total{job="felix",cluster="bad"}', values: '0+60x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixSQSReceivesFail",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'felix_kafka_group_lag{group="idle",job="felix",cluster="good"}', values: '0x60'}
       - {series: 'felix_kafka_group_lag{group="markers",job="felix",cluster="good"}', values: '0x10 1x10 2x40'}
       - {series: 'felix_kafka_group_lag{group="steady",job="felix",cluster="good"}', values: '50x60'}

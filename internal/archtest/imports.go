@@ -61,7 +61,7 @@ var allowedImports = map[string][]string{
 		"queue/service", "queue/schedule", "cache", "cache/service", "broker", "log/recordbatch", "metadata", "auth",
 		"schemas/serde", "schemas/format",
 	},
-	"sqsproto": {"queue/service", "broker", "log/recordbatch", "metadata", "auth"},
+	"sqsproto": {"queue/service", "queue/queuetypes", "broker", "log/recordbatch", "metadata", "auth"},
 
 	"groups":  {"queue", "broker/route/leader", "replica", "log/recordbatch", "metadata"},
 	"queue":   {"queue/schedule", "queue/queuetypes", "broker/route/leader", "replica", "log/recordbatch", "metadata"},
@@ -85,7 +85,7 @@ var allowedImports = map[string][]string{
 	"controller":          {"metadata", "auth"},
 	"log":                 {"log/recordbatch"},
 	"auth":                {"metadata"},
-	"metadata":            {"metadata/mirrorsource"},
+	"metadata":            {"metadata/mirrorsource", "queue/queuetypes"},
 
 	// Clients use these packages too. They are separate components so that importing one does not allow importing its
 	// parent.
@@ -118,7 +118,7 @@ var restrictedModules = map[string][]string{
 	},
 	"github.com/quic-go/quic-go": {"felixproto", "client"},
 	"github.com/hashicorp/raft":  {"controller/raftstore"},
-	"github.com/aws":             {"internal/awsconfig", "internal/objectstore"},
+	"github.com/aws":             {"internal/awsconfig", "internal/objectstore", "internal/testhttp"},
 	"github.com/jackc/pgx":       {"controller/pgstore"},
 	"github.com/golang-jwt/jwt":  {"auth"},
 	"github.com/spf13/cobra":     {"cmd", "server"},

@@ -28,6 +28,10 @@ type Response struct {
 
 // Call sends a request such as "GET /path".
 func (c Client) Call(request, body string, headers ...string) Response {
+	return c.do(c.newRequest(request, body, headers))
+}
+
+func (c Client) newRequest(request, body string, headers []string) *http.Request {
 	method, path, _ := strings.Cut(request, " ")
 	req, err := http.NewRequestWithContext(c.T.Context(), method, "http://"+c.Addr+path, strings.NewReader(body))
 	if err != nil {
@@ -37,6 +41,10 @@ func (c Client) Call(request, body string, headers ...string) Response {
 		name, value, _ := strings.Cut(h, ": ")
 		req.Header.Add(name, value)
 	}
+	return req
+}
+
+func (c Client) do(req *http.Request) Response {
 	dialer := network.DialerOr(memnet.Context(c.T), &net.Dialer{})
 	resp, err := (&http.Transport{DisableKeepAlives: true, DialContext: dialer.DialContext}).RoundTrip(withBasicAuth(req))
 	if err != nil {

@@ -74,6 +74,14 @@ type KeyPair struct {
 	SecretAccessKey string `json:"secret_access_key"`
 }
 
+// Environment returns the lines that set the variables from which AWS's SDKs read the pair, or "" if k is nil.
+func (k *KeyPair) Environment() string {
+	if k == nil {
+		return ""
+	}
+	return "AWS_ACCESS_KEY_ID=" + k.AccessKeyID + "\nAWS_SECRET_ACCESS_KEY=" + k.SecretAccessKey + "\n"
+}
+
 // Issuer is an OpenID Connect provider that a tenant trusts.
 type Issuer struct {
 	Issuer       string        `json:"issuer" jsonschema_description:"The exact iss claim of the provider's tokens."`

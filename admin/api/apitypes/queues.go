@@ -53,7 +53,7 @@ func NewBlocker(offset, jobs int64) *Blocker {
 
 // QueueLimits holds the values of a queue's settings. Zero fields are unset.
 type QueueLimits struct {
-	MaxAttempts  int64  `json:"max_attempts,omitzero"`
+	MaxAttempts  int64  `json:"max_attempts,omitzero" jsonschema_description:"2147483647 means unlimited."`
 	MaxInFlight  int64  `json:"max_in_flight,omitzero"`
 	VisibilityMs int64  `json:"visibility_ms,omitzero"`
 	BackoffMs    *int64 `json:"backoff_ms,omitzero" jsonschema_description:"0 turns the backoff off."`
@@ -124,7 +124,7 @@ func (s QueueSettings) Rows() []SettingRow {
 		backoff.Source = "set on this queue"
 	}
 	return []SettingRow{
-		row("max attempts", strconv.FormatInt(e.MaxAttempts, 10), own.MaxAttempts),
+		row("max attempts", queuetypes.FormatAttempts(e.MaxAttempts), own.MaxAttempts),
 		row("max in flight", strconv.FormatInt(e.MaxInFlight, 10)+" per partition", own.MaxInFlight),
 		row("visibility", millis(e.VisibilityMs), own.VisibilityMs), backoff, topic, order,
 	}
@@ -132,7 +132,7 @@ func (s QueueSettings) Rows() []SettingRow {
 
 // QueueSettingsPatch changes the settings that it names. Null restores a default.
 type QueueSettingsPatch struct {
-	MaxAttempts  LimitPatch `json:"max_attempts,omitzero"`
+	MaxAttempts  LimitPatch `json:"max_attempts,omitzero" jsonschema_description:"2147483647 means unlimited."`
 	MaxInFlight  LimitPatch `json:"max_in_flight,omitzero"`
 	VisibilityMs LimitPatch `json:"visibility_ms,omitzero"`
 	BackoffMs    LimitPatch `json:"backoff_ms,omitzero"`

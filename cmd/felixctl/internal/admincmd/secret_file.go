@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 )
 
-// secretFile is the destination of --secret-out, which is replaced atomically.
+// secretFile is the destination of a secret, which is replaced atomically.
 type secretFile struct {
 	path string
 	temp *os.File // beside path, with mode 0600
@@ -36,7 +36,7 @@ func prepareSecretFile(path string) (*secretFile, error) {
 			if filepath.Base(path) == other {
 				other = "newer.secret"
 			}
-			return nil, fmt.Errorf("%s belongs to user %s: use --secret-out %s, and then run: "+
+			return nil, fmt.Errorf("%s belongs to user %s: write to %s instead, and then run: "+
 				"sudo install -o %[2]s -m 600 %[3]s %[4]s && rm %[3]s", path, owner, other, quoteArgs(path))
 		}
 	}
@@ -57,5 +57,9 @@ func (f *secretFile) write(secret string) error {
 	return os.Rename(f.temp.Name(), f.path)
 }
 
-// discard removes the temporary file. Both calls fail harmlessly after a successful write.
-func (f *secretFile) discard() { _, _ = f.temp.Close(), os.Remove(f.temp.Name()) }
+// discard removes the temporary file of f, which may be nil. Both calls fail harmlessly after a successful write.
+func (f *secretFile) discard() {
+	if f != nil {
+		_, _ = f.temp.Close(), os.Remove(f.temp.Name())
+	}
+}

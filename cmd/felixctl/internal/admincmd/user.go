@@ -3,7 +3,6 @@ package admincmd
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net/http"
 	"strings"
 	"time"
@@ -36,13 +35,10 @@ func (a *app) targetPath(c *cli.ControlClient, segments ...string) string {
 	return cli.JoinPath("v1", "tenants", cmp.Or(a.targetTenant, c.Tenant)) + cli.JoinPath(segments...)
 }
 
-const secretOutUsage = "write the secret to this file, readable only by you; - means standard output, the default"
-
 func (a *app) userCreateCommand() *cobra.Command {
 	var req apitypes.CreateUserRequest
 	var grants []string
 	var admin bool
-	var file string
 	cmd := &cobra.Command{
 		Use: "create NAME", Short: "Create a user and print its secret", Args: cli.ExactArgs(1),
 		Long: "Create a user and print its secret. The secret cannot be retrieved later.\n\n" + presetHelp + "\n\n" +
@@ -55,7 +51,7 @@ func (a *app) userCreateCommand() *cobra.Command {
 	cmd.Flags().StringArrayVar(&grants, "grant", nil, "permission to grant, as ACTIONS:OBJECT (repeatable)")
 	cmd.Flags().StringArrayVar(&req.Roles, "role", nil, "role to assign (repeatable)")
 	cmd.Flags().BoolVar(&admin, "admin", false, "grant full control of the tenant")
-	cmd.Flags().StringVar(&file, "secret-out", "", secretOutUsage)
+	secret := addSecretFlags(cmd)
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		tenant := cmp.Or(a.targetTenant, c.Tenant)
 		presets.warnIfNoGroup(a.App)
@@ -70,31 +66,9 @@ func (a *app) userCreateCommand() *cobra.Command {
 			req.Permissions = append(req.Permissions, p.String())
 		}
 		req.Name = args[0]
-		return cli.WithOp("create user "+req.Name, a.requestSecret(ctx, c, a.targetPath(c, "users"), req, file))
+		return cli.WithOp("create user "+req.Name, a.requestSecret(ctx, c, a.targetPath(c, "users"), req, secret))
 	})
 	return cmd
-}
-
-// requestSecret sends a request that generates a secret. It prints the secret, or atomically replaces file with it.
-func (a *app) requestSecret(ctx context.Context, c *cli.ControlClient, path string, req any, file string) error {
-	destination, err := prepareSecretFile(file)
-	if err != nil {
-		return cli.UsageErrorf("--secret-out: %w", err)
-	}
-	if destination != nil {
-		defer destination.discard()
-	}
-	var out apitypes.UserSecret
-	if err := c.Do(ctx, http.MethodPost, path, req, &out); err != nil {
-		return err
-	}
-	if destination != nil {
-		if err = destination.write(out.Secret); err == nil {
-			return a.PrintDone(map[string]string{"name": out.Name, "secret_file": file},
-				"wrote the secret of user %s to %s", out.Name, file)
-		}
-	}
-	return errors.Join(err, a.PrintDone(out, "%s", out.Secret)) // never lose the only copy
 }
 
 // secretState summarizes a user's credentials.
@@ -155,7 +129,6 @@ func (a *app) userShowCommand() *cobra.Command {
 
 func (a *app) userRotateCommand() *cobra.Command {
 	var finish, cancel bool
-	var file string
 	cmd := &cobra.Command{
 		Use: "rotate NAME", Short: "Replace a user's secret without downtime", Args: cli.ExactArgs(1),
 		Long: `Generate a second secret for a user. Both secrets work until you run the command again with --finish,
@@ -165,8 +138,10 @@ is lost, use --cancel and start again.`,
 	}
 	cmd.Flags().BoolVar(&finish, "finish", false, "revoke the previous secret")
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "revoke the new secret and keep the previous one")
-	cmd.Flags().StringVar(&file, "secret-out", "", secretOutUsage)
-	cmd.MarkFlagsMutuallyExclusive("finish", "cancel", "secret-out")
+	secret := addSecretFlags(cmd)
+	for _, flag := range []string{"secret-out", "key-pair", "key-pair-out"} {
+		cmd.MarkFlagsMutuallyExclusive("finish", "cancel", flag)
+	}
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		name, path := args[0], a.targetPath(c, "users", args[0], "secrets")
 		if finish || cancel {
@@ -179,7 +154,7 @@ is lost, use --cancel and start again.`,
 			}
 			return a.PrintDone(map[string]string{"name": name}, "only the %s secret of user %s is valid", kept, name)
 		}
-		if err := a.requestSecret(ctx, c, path, nil, file); err != nil {
+		if err := a.requestSecret(ctx, c, path, nil, secret); err != nil {
 			return lookupError("user", name, err)
 		}
 		a.Infof("once all clients have the new secret, run: felixctl user rotate %s --finish", name)

@@ -62,7 +62,7 @@ func (a *app) queueCommand() *cobra.Command {
 	commands := append(a.queueJobCommands(), a.queuePollCommand(), a.queueDescribeCommand(),
 		a.queueDeadLettersCommand(), a.queueSeekCommand(), a.queueDeleteCommand(), a.queueListCommand(),
 		a.queueSetCommand(), a.queueRedriveCommand(), a.queueDiscardCommand(), a.queueCancelCommand(),
-		a.queueJobsCommand())
+		a.queueJobsCommand(), a.queueMoveCommand())
 	return cli.ParentCommand("queue", "Consume a topic as a work queue and manage dead letters", nil, commands...)
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/units"
+	"github.com/felixlog/felix/queue/queuetypes"
 )
 
 // withControlAPI completes a queue command that uses the control API instead of the native protocol.
@@ -36,6 +37,7 @@ type limitFlag struct {
 	patch      *apitypes.LimitPatch
 	isDuration bool
 	mayBeZero  bool // 0 is a value of its own
+	isAttempts bool
 }
 
 // Set implements pflag.Value.
@@ -45,9 +47,12 @@ func (f limitFlag) Set(text string) (err error) {
 		return nil
 	}
 	var n int64
-	if f.isDuration {
+	switch {
+	case f.isDuration:
 		n, err = parseMillis(text)
-	} else {
+	case f.isAttempts:
+		n, err = units.Count.ParseLimit(text, units.Words{"default": 0, queuetypes.Unlimited: queuetypes.UnlimitedAttempts})
+	default:
 		n, err = units.Count.ParseLimit(text, defaultWord)
 	}
 	*f.patch = apitypes.LimitPatch{Present: true}
@@ -149,7 +154,8 @@ topic must have errors.deadletterqueue.group.enable=true, which this command set
 		return a.PrintObject(s, fields)
 	})
 	f := cmd.Flags()
-	f.Var(limitFlag{patch: &patch.MaxAttempts}, "max-attempts", "deliveries before a job becomes a dead letter")
+	f.Var(limitFlag{patch: &patch.MaxAttempts, isAttempts: true}, "max-attempts",
+		"deliveries before a job becomes a dead letter, or unlimited")
 	f.Var(limitFlag{patch: &patch.MaxInFlight}, "max-in-flight", "claimed jobs in each partition")
 	f.Var(limitFlag{patch: &patch.VisibilityMs, isDuration: true}, "visibility",
 		"how long a job stays claimed, such as 90s")
