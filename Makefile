@@ -106,7 +106,7 @@ test: ## Run the quick test suite and the fuzz corpora, with fixed seeds, except
 
 # The packages whose own goroutines share state. The others start none, or only use these through whole nodes.
 CONCURRENT = ./auth/access ./broker/... ./cache/... ./client ./controller/... ./felixproto ./felixproto/internal/... \
-  ./felixproto/transport ./groups ./queue ./queue/schedule ./queue/service ./httpproto ./internal/budget \
+  ./felixproto/transport ./groups ./queue ./queue/schedule ./queue/service ./httpproto ./sqsproto ./internal/budget \
   ./internal/network/... ./internal/objectstore ./internal/pace ./internal/peer ./internal/rpc ./internal/stall ./kafkaproto \
   ./log ./log/journal ./log/redo ./mirror ./replica/projection ./replica/transport ./tier ./txn
 # The tests in which whole nodes start and stop while they serve.

@@ -58,11 +58,24 @@ func (s *state) sqsTopic(b *metadata.Builder, c *metadata.ChangeSQSQueue) (*meta
 		return nil, errcode.Newf(errcode.PolicyViolation,
 			"mirror %s copies topic %s: create, change or delete its queue on the source", t.Mirror.Name, t.FullName())
 	case c.Action == metadata.AdoptSQSQueue:
-		return t, metadata.CheckSQSAdoption(t)
+		return t, checkAdoption(t)
 	case c.Action == metadata.ConfigureSQSQueue, c.Action == metadata.DeleteSQSQueue:
 		return t, nil
 	}
 	return nil, errcode.New(errcode.InvalidRequest, "unknown action on an SQS queue")
+}
+
+// checkAdoption returns an error unless t can keep the promises of the SQS queue of its name.
+func checkAdoption(t *metadata.Topic) error {
+	name := t.FullName()
+	switch deduplicates := len(t.Partitions) == 1 && t.Config.IDWindowMs == metadata.SQSDeduplicationMs; {
+	case !t.Durable || t.Internal:
+		return errcode.Newf(errcode.InvalidRequest, "topic %s exists, but is not durable: choose another name", name)
+	case metadata.IsFIFO(name) && !deduplicates:
+		return errcode.Newf(errcode.InvalidRequest, "topic %s exists, but a FIFO queue needs one partition and %s=%d",
+			name, kafkaconfig.IDWindowMs, metadata.SQSDeduplicationMs)
+	}
+	return nil
 }
 
 const retentionConfig = "retention.ms"

@@ -193,19 +193,6 @@ func SQSTopicConfigs(name string) map[string]string {
 	return configs
 }
 
-// CheckSQSAdoption returns an error unless t can keep the promises of the SQS queue of its name.
-func CheckSQSAdoption(t *Topic) error {
-	name := t.FullName()
-	switch deduplicates := len(t.Partitions) == 1 && t.Config.IDWindowMs == SQSDeduplicationMs; {
-	case !t.Durable || t.Internal:
-		return errcode.Newf(errcode.InvalidRequest, "topic %s exists, but is not durable: choose another name", name)
-	case IsFIFO(name) && !deduplicates:
-		return errcode.Newf(errcode.InvalidRequest, "topic %s exists, but a FIFO queue needs one partition and %s=%d",
-			name, kafkaconfig.IDWindowMs, SQSDeduplicationMs)
-	}
-	return nil
-}
-
 // newSQSSettings returns the settings of a new queue. They are stored, because a node's defaults are not those of SQS.
 func newSQSSettings(fifo bool) []kafkaconfig.ConfigChange {
 	order := OrderNone

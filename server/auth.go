@@ -53,7 +53,7 @@ func (a *authenticators) clients(k *config.KafkaConfig, image func() *metadata.I
 	}
 	return &access.Authenticator{
 		Image: image, Users: a.access, Tokens: a.broker, Providers: a.providers, Signatures: a.signatures,
-		Static: static,
+		Static:        static,
 		DefaultTenant: k.DefaultTenant, DistinguishedName: k.CertificateUser == "dn",
 	}
 }

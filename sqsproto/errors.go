@@ -132,12 +132,15 @@ func (c *call) errorOf(err error) *apiError {
 		return &apiError{accessDenied, message}
 	case status == errcode.HTTPQuotaExceeded, overload != nil && overload.Reason == errcode.TenantQuota:
 		return &apiError{requestThrottled, message}
-	case status == errcode.HTTPOutcomeUnknown:
-		return &apiError{internalFailure, "the request may or may not have taken effect: " + message}
+	// The HTTP API never gets the controller's kinds in the next three cases, and takes them for an unknown outcome.
 	case kind == errcode.InvalidConfig:
 		return &apiError{invalidAttributeValue, message}
-	case service.IsInvalid(err), kind == errcode.PolicyViolation:
+	case service.IsInvalid(err), kind == errcode.InvalidPartitions:
 		return &apiError{invalidParameterValue, message}
+	case kind == errcode.NotController, kind == errcode.InvalidReplicationFactor:
+		return &apiError{serviceUnavailable, message}
+	case status == errcode.HTTPOutcomeUnknown:
+		return &apiError{internalFailure, "the request may or may not have taken effect: " + message}
 	default:
 		return &apiError{serviceUnavailable, message}
 	}

@@ -27,7 +27,7 @@ func userRoutes() []route {
 		{
 			method: http.MethodPost, path: users, auth: authTenantOrOperator, perm: managePrincipal,
 			summary: "Create a user with a generated secret", handle: createUser, request: apitypes.CreateUserRequest{},
-			query: keyPairQuery,
+			query:     keyPairQuery,
 			responses: map[int]any{http.StatusCreated: apitypes.UserSecret{}}, extraErrors: []int{http.StatusConflict},
 		},
 		{

@@ -40,7 +40,9 @@ func userActions() map[string]action {
 	}
 	actions := ruleActions()
 	actions["rotate"] = action{
-		command: func(r *request) command { return felixctl("user", "rotate").arg(name(r)).on("key-pair", wantsKeyPair(r)) },
+		command: func(r *request) command {
+			return felixctl("user", "rotate").arg(name(r)).on("key-pair", wantsKeyPair(r))
+		},
 		run: rotateSecret,
 	}
 	actions["finish"] = revokeSecret("finish", "previous", "Revoked the old password.")

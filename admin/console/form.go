@@ -42,7 +42,7 @@ type outcome struct {
 // flash is the message about an action on the page that follows it.
 type flash struct {
 	Message, Secret, KeyPair, Command string
-	Repeated                 bool // the form was sent again, and the message is about its first submission
+	Repeated                          bool // the form was sent again, and the message is about its first submission
 }
 
 // submit handles a form, or returns its command while the user is typing.

@@ -101,7 +101,9 @@ func TestSignatureMustCoverTheRequestAndBeRecent(t *testing.T) {
 			r.Header.Set("Authorization", strings.Replace(r.Header.Get("Authorization"), old, text, 1))
 		}
 	}
-	set := func(name, value string) func(*http.Request) { return func(r *http.Request) { r.Header.Set(name, value) } }
+	set := func(name, value string) func(*http.Request) {
+		return func(r *http.Request) { r.Header.Set(name, value) }
+	}
 	const mismatch, sumOfBody = "does not match", "44136fa355b3678a1146ad16f7e8649e94fb4fc21fe77e8310c060f61caaff8a"
 	for name, tt := range map[string]struct {
 		change func(*http.Request)
@@ -109,34 +111,34 @@ func TestSignatureMustCoverTheRequestAndBeRecent(t *testing.T) {
 		body   string
 		want   string
 	}{
-		"unchanged":           {},
-		"an unsigned header":  {change: set("X-Other", "x")},
-		"the body's sum":      {change: set("X-Amz-Content-Sha256", sumOfBody)},
-		"early":               {skew: -14 * time.Minute},
-		"late":                {skew: 14 * time.Minute},
-		"too early":           {skew: -16 * time.Minute, want: "clock"},
-		"too late":            {skew: 16 * time.Minute, want: "clock"},
-		"another body":        {body: "[]", want: mismatch},
-		"its old sum":         {body: "[]", change: set("X-Amz-Content-Sha256", sumOfBody), want: "cover the body"},
-		"an unsigned body":    {change: set("X-Amz-Content-Sha256", "UNSIGNED-PAYLOAD"), want: "cover the body"},
-		"another action":      {change: set("X-Amz-Target", "AmazonSQS.DeleteQueue"), want: mismatch},
-		"another host":        {change: func(r *http.Request) { r.Host = "other" }, want: mismatch},
-		"another path":        {change: func(r *http.Request) { r.URL.Path = "/" }, want: mismatch},
-		"another query":       {change: func(r *http.Request) { r.URL.RawQuery = "" }, want: mismatch},
-		"a malformed query":   {change: func(r *http.Request) { r.URL.RawQuery += "&%" }, want: "query"},
-		"no time":             {change: set("X-Amz-Date", ""), want: "must have the form"},
-		"an unsigned host":    {change: replace(";host;", ";"), want: "must cover the headers"},
-		"an unsigned action":  {change: replace(";x-amz-target", ""), want: "must cover the headers"},
-		"a repeated header":   {change: replace(";host;", ";host;host;"), want: "repeats"},
+		"unchanged":             {},
+		"an unsigned header":    {change: set("X-Other", "x")},
+		"the body's sum":        {change: set("X-Amz-Content-Sha256", sumOfBody)},
+		"early":                 {skew: -14 * time.Minute},
+		"late":                  {skew: 14 * time.Minute},
+		"too early":             {skew: -16 * time.Minute, want: "clock"},
+		"too late":              {skew: 16 * time.Minute, want: "clock"},
+		"another body":          {body: "[]", want: mismatch},
+		"its old sum":           {body: "[]", change: set("X-Amz-Content-Sha256", sumOfBody), want: "cover the body"},
+		"an unsigned body":      {change: set("X-Amz-Content-Sha256", "UNSIGNED-PAYLOAD"), want: "cover the body"},
+		"another action":        {change: set("X-Amz-Target", "AmazonSQS.DeleteQueue"), want: mismatch},
+		"another host":          {change: func(r *http.Request) { r.Host = "other" }, want: mismatch},
+		"another path":          {change: func(r *http.Request) { r.URL.Path = "/" }, want: mismatch},
+		"another query":         {change: func(r *http.Request) { r.URL.RawQuery = "" }, want: mismatch},
+		"a malformed query":     {change: func(r *http.Request) { r.URL.RawQuery += "&%" }, want: "query"},
+		"no time":               {change: set("X-Amz-Date", ""), want: "must have the form"},
+		"an unsigned host":      {change: replace(";host;", ";"), want: "must cover the headers"},
+		"an unsigned action":    {change: replace(";x-amz-target", ""), want: "must cover the headers"},
+		"a repeated header":     {change: replace(";host;", ";host;host;"), want: "repeats"},
 		"the same, in capitals": {change: replace(";host;", ";host;X-Repeated;"), want: "lower case"},
-		"another service":     {change: replace("/sqs/", "/s3/"), want: "scope"},
-		"a short scope":       {change: replace("/eu-west-1/sqs/aws4_request", ""), want: "scope"},
-		"a huge region":       {change: replace("eu-west-1", strings.Repeat("x", 65)), want: "scope"},
-		"another day":         {change: replace("/2", "/1"), want: "scope"},
-		"a long signature":    {change: replace("Signature=", "Signature=00"), want: "64"},
-		"another user":        {change: replace(KeyID("t", "app"), KeyID("t", "other")), want: mismatch},
-		"another tenant":      {change: replace(KeyID("t", "app"), KeyID("other", "app")), want: mismatch},
-		"a damaged key ID":    {change: replace(KeyID("t", "app"), KeyID("t", "app")+"!"), want: mismatch},
+		"another service":       {change: replace("/sqs/", "/s3/"), want: "scope"},
+		"a short scope":         {change: replace("/eu-west-1/sqs/aws4_request", ""), want: "scope"},
+		"a huge region":         {change: replace("eu-west-1", strings.Repeat("x", 65)), want: "scope"},
+		"another day":           {change: replace("/2", "/1"), want: "scope"},
+		"a long signature":      {change: replace("Signature=", "Signature=00"), want: "64"},
+		"another user":          {change: replace(KeyID("t", "app"), KeyID("t", "other")), want: mismatch},
+		"another tenant":        {change: replace(KeyID("t", "app"), KeyID("other", "app")), want: mismatch},
+		"a damaged key ID":      {change: replace(KeyID("t", "app"), KeyID("t", "app")+"!"), want: mismatch},
 	} {
 		r := signedAt(t, time.Now().Add(tt.skew), KeyID("t", "app"), f.secretKey("first"))
 		if tt.change != nil {

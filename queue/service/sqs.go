@@ -203,20 +203,13 @@ func (r SQS) createTopic(name string, cmd metadata.ChangeSQSQueue) error {
 	return r.start(q.Topic)
 }
 
+// adopt starts the queue last, so that one that the controller rejects keeps no records. A deleted queue starts at the
+// end, but skips no message, because Session.Publish fails until then.
 func (r SQS) adopt(t *metadata.Topic, cmd metadata.ChangeSQSQueue) error {
-	cmd = onTopic(cmd, metadata.AdoptSQSQueue, t)
-	if err := r.check(cmd); err != nil {
+	if err := r.apply("CreateQueue", onTopic(cmd, metadata.AdoptSQSQueue, t)); err != nil {
 		return err
 	}
-	// A queue that is rejected must not start to keep records.
-	if err := metadata.CheckSQSAdoption(t); err != nil {
-		return err
-	}
-	// This comes first. A deleted queue starts at the end, and would skip a message that was sent in between.
-	if err := r.start(t); err != nil {
-		return err
-	}
-	return r.apply("CreateQueue", cmd)
+	return r.start(t)
 }
 
 // Configure applies the attributes of cmd to the named queue.

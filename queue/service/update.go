@@ -31,7 +31,9 @@ var (
 )
 
 // IsForeignReceipt reports whether an outcome of Session.Update means that the queue has never issued the receipt.
-func IsForeignReceipt(err error) bool { return errors.Is(err, errNotReceipt) || errors.Is(err, errOtherQueue) }
+func IsForeignReceipt(err error) bool {
+	return errors.Is(err, errNotReceipt) || errors.Is(err, errOtherQueue)
+}
 
 // receipt identifies one delivery of a job. It is neither secret nor signed, because it grants no permission.
 type receipt struct {

@@ -86,7 +86,9 @@ func redriveTo(target string, count int) string {
 	return fmt.Sprintf(`"RedrivePolicy":"{\"deadLetterTargetArn\":\"arn:aws:sqs:r:1:%s\",\"maxReceiveCount\":\"%d\"}"`, target, count)
 }
 
-func (c *cluster) kafka(opts ...kgo.Opt) *kgo.Client { return testcluster.DialKafka(c.T, c.KafkaAddrs(), opts...) }
+func (c *cluster) kafka(opts ...kgo.Opt) *kgo.Client {
+	return testcluster.DialKafka(c.T, c.KafkaAddrs(), opts...)
+}
 
 func (c *cluster) createTopic(name string, partitions int32, configs map[string]*string) {
 	_, err := kadm.NewClient(c.kafka()).CreateTopic(c.T.Context(), partitions, -1, configs, name)

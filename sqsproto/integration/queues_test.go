@@ -100,6 +100,7 @@ func TestAdoptedTopicKeepsItsRecordsAndConfigs(t *testing.T) {
 		c.createTopic("jobs", 3, map[string]*string{"retention.ms": new("86400000")})
 		c.produce(&kgo.Record{Topic: "jobs", Partition: 2, Value: []byte("old")})
 		c.Expect(400, "older than its queue", "CreateQueue", "", creation("jobs", `"MessageRetentionPeriod":"60"`))
+		c.Client.Expect(200, `"exists":false`, "GET /topics/jobs/queues/sqs", "")
 		c.create("jobs", `"MessageRetentionPeriod":"86400"`)
 		c.Expect(400, "older than its queue", "SetQueueAttributes", "jobs", `"Attributes":{"MessageRetentionPeriod":"60"}`)
 		c.create("source")
@@ -201,7 +202,7 @@ func TestFIFOQueueRecognizesARepeatAfterItsTopicHasGrown(t *testing.T) {
 			return responses
 		}
 		first := sendAll()
-		c.Nodes[0].CallAPI("PATCH", "/v1/tenants/default/namespaces/q/streams/fifo/groups/sqs/settings", map[string]any{"order": "none"})
+		c.Nodes[0].CallAPI("PATCH", "/v1/tenants/default/namespaces/q/streams/fifo/queue-groups/sqs/settings", map[string]any{"order": "none"})
 		res, err := kadm.NewClient(c.kafka()).UpdatePartitions(t.Context(), 4, "q.fifo")
 		testutil.Must(t, err)
 		testutil.Must(t, res.Error())
