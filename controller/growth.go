@@ -14,7 +14,7 @@ import (
 // findQueuesTimeout limits the search for the queues of all topics of one command.
 const findQueuesTimeout = 4 * time.Second
 
-// FindQueues returns the names of a topic's queues, or an error if it may have others.
+// FindQueues returns the names of a topic's queues, or an error if it may have others. A deleted queue maps to false.
 type FindQueues func(context.Context, *metadata.Image, *metadata.Topic) (map[string]bool, error)
 
 // growTopic adds partitions to a topic with Kafka's semantics.

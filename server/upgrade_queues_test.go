@@ -129,3 +129,15 @@ func TestHTTPWorkerReachesOtherLeadersBeforeVersion4(t *testing.T) {
 		c.Expect(200, `{"ready":0,"waiting":0,`, get, "")
 	})
 }
+
+// A node of 0.4.0 could not load what these would store.
+func TestCounterIDsAndSQSWaitForVersion4(t *testing.T) {
+	atVersion3(t, func(_ context.Context, f releaseFixture) {
+		f.Nodes[0].CallAPI("POST", "/v1/tenants/default/namespaces/default/caches", map[string]any{"cache": "sums", "shards": 1})
+		for i, n := range f.Nodes {
+			c := testhttp.Client{T: f.t, Addr: n.Addrs().HTTP}
+			c.Expect(200, fmt.Sprintf(`{"value":%d}`, i+1), "POST /caches/sums/counters/k", "", "Idempotency-Key: a")
+			testhttp.SQS{Client: c, KeyID: "x", SecretKey: "y"}.Expect(400, "features finalize", "CreateQueue", "", `"QueueName":"q"`)
+		}
+	})
+}

@@ -171,8 +171,19 @@ func TestTopicWithAnOrderedQueueCannotGrow(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 		c.must(c.grow("unrelated", 3)) // the group's order covers it too, but it has no such queue
-		setOrder("none")
+		for shard := range uint32(2) {
+			_, err := c.native().Queue(client.Stream{Name: "jobs"}, "q").Delete(t.Context(), shard)
+			c.must(err)
+		}
 		c.must(c.grow("jobs", 3))
+		// A queue's own order outlasts its deletion, and a seek would apply it to the old records.
+		const settings = "/v1/tenants/default/namespaces/default/streams/jobs/queue-groups/q/settings"
+		c.Nodes[0].CallAPI("PATCH", settings, map[string]any{"order": "key"})
+		if err := c.grow("jobs", 4); !errors.Is(err, kerr.PolicyViolation) {
+			t.Errorf("got %v", err)
+		}
+		c.Nodes[0].CallAPI("PATCH", settings, map[string]any{"order": "none"})
+		c.must(c.grow("jobs", 4))
 	})
 }
 

@@ -192,7 +192,8 @@ func (c Cluster) Exists(ctx context.Context, t *metadata.Topic, name string) err
 
 var errNotFound = errcode.New(errcode.GroupIDNotFound, errcode.ClientMessage(queue.ErrUnknownQueue))
 
-// Names returns the queues that any partition of t has. It fails if a partition stays unavailable for a few seconds.
+// Names returns the queues that any partition of t has. The value is false for one that has only markers of its
+// deletion. It fails if a partition stays unavailable for a few seconds.
 func (c Cluster) Names(ctx context.Context, t *metadata.Topic) (map[string]bool, error) {
 	groups := make([]map[string]Info, len(t.Partitions))
 	errs := eachPartition(ctx, len(groups), func(ctx context.Context, p int32) (err error) {
