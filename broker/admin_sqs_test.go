@@ -119,7 +119,7 @@ func TestChangeOfAnSQSQueueNeedsEachOfItsPermissions(t *testing.T) {
 			t.Errorf("%v: %v", tt.needs, err)
 		}
 	}
-	if target, err := metadata.DeadLetterTargetOf(c.image, c.image.Topic("t", "default", "owned"), "sqs"); err != nil || target.Author == "" {
+	if target, err := metadata.DeadLetterTargetOf(c.image, c.image.Topic("t", "default", "owned"), "sqs"); err != nil || target.Topic == nil {
 		t.Errorf("got the dead-letter target %+v, %v", target, err)
 	}
 	// The topic has opted in now.

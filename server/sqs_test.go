@@ -88,9 +88,15 @@ func TestEachSQSActionNeedsItsPermissionOnABrokerOnlyNode(t *testing.T) {
 				}
 				user.Expect(403, "#AccessDenied", "GetQueueUrl", "", `"QueueName":"missing"`)
 			}
+			root.Expect(200, "", "PurgeQueue", queue, "")
 			root.Expect(200, "", "SendMessage", queue, `"MessageBody":"kept"`)
 			m := root.Expect(200, "kept", "ReceiveMessage", queue, "").Messages()[0]
 			root.Expect(200, "{}", "DeleteMessage", queue, m.Receipt())
+		}
+		root.Expect(200, "{}", "SetQueueAttributes", "q0", `"Attributes":{"RedrivePolicy":"{\"deadLetterTargetArn\":\"q1\"}"}`)
+		m := c.controller.controller.Image()
+		if target, err := metadata.DeadLetterTargetOf(m, m.SQSQueue("default", "q0").Topic, "sqs"); !strings.Contains(target.Author, "root") {
+			t.Errorf("the dead-letter target is %+v, %v", target, err)
 		}
 		root.Expect(200, "{}", "DeleteQueue", "q0", "")
 		if c.audited("administrative change", "user:root") == 0 {

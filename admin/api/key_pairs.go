@@ -20,7 +20,7 @@ func (c *call) newSecret(user string) (out apitypes.UserSecret, _ []metadata.Cre
 	if err != nil {
 		return out, nil, err
 	}
-	if wanted, err := c.boolQuery("key_pair"); !wanted {
+	if wanted, err := c.boolQuery(keyPairQuery[0].name); !wanted {
 		return out, credentials, err
 	}
 	if err := metadata.RequireSQS(c.image); err != nil {

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"net/http"
 	"slices"
 	"time"
@@ -140,7 +141,8 @@ const maxInitialRules = 256
 
 func createUser(c *call) (response, error) {
 	var req apitypes.CreateUserRequest
-	if err := c.readBody(&req); err != nil {
+	_, err := c.boolQuery(keyPairQuery[0].name)
+	if err := cmp.Or(err, c.readBody(&req)); err != nil {
 		return response{}, err
 	}
 	// Rules may already name the user.

@@ -23,6 +23,11 @@ var addedCalls = testutil.Schema{
 	"rpc Broker.RecordsSince(ShardTimes) RecordCounts": 4,
 	"rpc Broker.OldestRecord(ShardID) Int64":           4,
 	"rpc Streams.FindIDs(FindIDsRequest) FoundIDs":     4,
+
+	"rpc Jobs.Publish(JobPublishCall) JobPublishResult":       4,
+	"rpc Jobs.Size(JobCountCall) JobCounts":                   4,
+	"rpc Jobs.Manage(JobManageCall) Empty":                    4,
+	"rpc Controller.VerifySignature(SignedRequest) SecretKey": 4,
 }
 
 // ignorableFields holds the fields of responses that were added after the last release without a metadata version.
