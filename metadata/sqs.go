@@ -2,6 +2,7 @@ package metadata
 
 import (
 	"cmp"
+	"errors"
 	"maps"
 	"net/url"
 	"slices"
@@ -86,6 +87,15 @@ func (c *GroupConfig) IsSQS() bool { return c.Values[SQSKey] != "" }
 
 // EndSQS is the change of a queue's settings after which it is no longer an SQS queue.
 var EndSQS = kafkaconfig.ConfigChange{Name: SQSKey, Op: kafkaconfig.ConfigDelete}
+
+// parseSQSKey accepts the value of SQSKey from a mirror's source. Its attributes are validated when they are read.
+func parseSQSKey(value string) (string, error) {
+	const maxBytes = 1024 // three times what all attributes take
+	if len(value) > maxBytes {
+		return "", errors.New("it is too long")
+	}
+	return value, nil
+}
 
 // SQSQueueOf returns the SQS queue on t, or nil if t is nil or has none.
 func SQSQueueOf(m *Image, t *Topic) *SQSQueue {

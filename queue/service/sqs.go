@@ -105,6 +105,9 @@ func (r SQS) Use(a auth.QueueAction, name string, run func(*metadata.SQSQueue, *
 	}
 	for range maxLookups {
 		runErr := run(q, r.session(q.Topic))
+		if q.Topic.ReadOnly() && errcode.Of(runErr) == errcode.PolicyViolation {
+			return untilPromotion(runErr)
+		}
 		if !MayBeDeleted(runErr) {
 			return runErr
 		}
@@ -117,6 +120,11 @@ func (r SQS) Use(a auth.QueueAction, name string, run func(*metadata.SQSQueue, *
 		}
 	}
 	return errContended
+}
+
+// untilPromotion makes the rejection of a standby retriable. A framework's worker exits after any other error.
+func untilPromotion(err error) error {
+	return errcode.New(errcode.NotReady, errcode.ClientMessage(err))
 }
 
 // MayBeDeleted reports whether err proves that a request was not applied, and can mean that its queue was deleted.
@@ -169,6 +177,10 @@ func (r SQS) Create(name string, cmd metadata.ChangeSQSQueue) (existing *metadat
 			err = r.createTopic(name, cmd)
 		default:
 			err = r.adopt(t, cmd)
+		}
+		isCopied := t != nil && t.ReadOnly() || t == nil && m.MirrorReserving(r.ctx, id.Tenant, name) != nil
+		if isCopied && errcode.Of(err) == errcode.PolicyViolation { // the mirror may be about to copy the queue
+			return nil, untilPromotion(err)
 		}
 		// After these, another request has created or deleted the queue or its topic.
 		if errcode.Of(err) != errcode.TopicExists && !MayBeDeleted(err) {
