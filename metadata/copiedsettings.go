@@ -15,8 +15,8 @@ import (
 // the keys that follow its source, separated by spaces.
 const copiedSettings = "copied_settings"
 
-// copiedHiddenKeys lists the hidden keys of a queue that a mirror copies like settings. A key that records a user or its
-// permissions must not be listed, because the source has other users.
+// copiedHiddenKeys lists the hidden keys of a queue that a mirror copies like settings. A key that records a user or
+// its permissions must not be listed, because the source has other users.
 var copiedHiddenKeys = []GroupSetting{{Name: SQSKey, parse: parseSQSKey}}
 
 // deadLetterSettings are copied together or not at all.

@@ -235,7 +235,7 @@ func (t *tracker) expirePromotion(ctx context.Context, m *metadata.Mirror) {
 	t.logger.Warn("abandoned a promotion; its topics are read-only again", zap.String("waiting_for", waitingFor))
 }
 
-// watchPromoted lists the promoted topics that have been written on the source. Nothing can stop its producers from here.
+// watchPromoted lists the promoted topics that were written on the source. Nothing can stop its producers from here.
 // It returns a description of each partition that it could not check.
 func (t *tracker) watchPromoted(
 	ctx context.Context, control *client, r *round, topics []*metadata.Topic, found map[string]bool,

@@ -445,7 +445,10 @@ func (t *tracker) compareWithNewest(snap *sourceSnapshot) {
 		}
 	}
 	for tp := range snap.ends {
-		end, _ := snap.writesEnd(tp)
+		end, ticks := snap.writesEnd(tp)
+		if _, scanned := previous.writes[tp]; ticks && !scanned {
+			continue // the records before the first scan may be ticks too
+		}
 		if before, ok := previous.ends[tp]; ok && end > before {
 			written[tp.topic] = snap.read.UnixMilli()
 		}

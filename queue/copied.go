@@ -9,9 +9,9 @@ import (
 	"github.com/felixlog/felix/replica/projection"
 )
 
-// A mirror makes the queues of its topics follow the source. It copies their state in pages, or else moves them to their
-// oldest unfinished jobs. A copy takes no claim or change until its topic is writable, and then follows until it is used
-// here. Native workers do not join a group, so each queue has to record that itself.
+// A mirror makes the queues of its topics follow the source. It copies their state in pages, or else moves them to
+// their oldest unfinished jobs. A copy takes no claim or change until its topic is writable, and then follows until it
+// is used here. Native workers do not join a group, so each queue has to record that itself.
 
 var followMethod = rpc.NewMethod[queueSeek, bool]("Queues.Follow", rpc.Control)
 

@@ -28,8 +28,8 @@ const (
 	revokedAuthor, everySecond = "shop", "sweep"
 )
 
-// standbyChecks requires the target to behave like its source after the failover. It has an ordered queue with settings,
-// two schedules, and a worker that polls the target throughout.
+// standbyChecks requires the target to behave like its source after the failover. It has an ordered queue with
+// settings, two schedules, and a worker that polls the target throughout.
 type standbyChecks struct {
 	source, target *deployment
 	violations     *campaign.Violations
@@ -146,8 +146,8 @@ func (s *standbyChecks) changeSource(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = s.source.request(ctx, http.MethodDelete, s.source.nodes[0].ip+apiPort, tenantPath+"/users/"+revokedAuthor, nil)
-	if err != nil {
+	user := tenantPath + "/users/" + revokedAuthor
+	if _, err := s.source.request(ctx, http.MethodDelete, s.source.nodes[0].ip+apiPort, user, nil); err != nil {
 		return err
 	}
 	return await(ctx, "the copy of the paused schedule", func(ctx context.Context) error {
