@@ -2,6 +2,7 @@ package metadata
 
 import (
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 
@@ -155,6 +156,38 @@ func TestCopiedGroupConfigsKeepNoPartOfALocalGrant(t *testing.T) {
 	}
 	if !maps.Equal(c.Values, want) {
 		t.Errorf("got %v, want %v", c.Values, want)
+	}
+}
+
+func TestGroupLosesItsGrantsWithItsCopiedConfigs(t *testing.T) {
+	s, jobs := newStandby(t), []string{"n.jobs"}
+	values := map[string]string{GroupOrder: "key", ShareDeadLetterTopic: "n.failed"}
+	for _, topics := range [][]string{nil, slices.Repeat(jobs, maxDeadLetterSourcesBytes)} {
+		s.copyFrom("m", SourceSettings{Group: "g", Values: values, OrderTopics: jobs, DeadLetterTopics: jobs})
+		c, omitted := s.copyFrom("m", SourceSettings{Group: "g", Values: values, OrderTopics: topics, DeadLetterTopics: topics})
+		if c.IsSet() || !strings.Contains(omitted, GroupOrder) {
+			t.Errorf("with %d topics, got %v without %s", len(topics), c.Values, omitted)
+		}
+	}
+	values = map[string]string{ShareDeadLetterCopy: "true"}
+	if c, omitted := s.copyFrom("m", SourceSettings{Group: "g", Values: values}); c.IsSet() || omitted != "" {
+		t.Errorf("without a dead-letter topic, got %v without %s", c.Values, omitted)
+	}
+}
+
+func TestConfigsBecomeLocalOnceTheirMirrorHasEnded(t *testing.T) {
+	s, group := newStandby(t), ids.TopicID{}
+	s.copyFrom("m", SourceSettings{Group: "g", Values: map[string]string{ShareDeliveryLimit: "7"}})
+	s.PutMirror(&Mirror{Name: "m", Tenant: "another"})
+	s.ReplaceTopic(nil, &Topic{ID: ids.TopicID{9}, Tenant: "another", Name: "jobs", Mirror: &MirroredTopic{Name: "m"}})
+	copied := s.Current().GroupConfig("t", "g")
+	s.expectSet(group, ShareDeliveryLimit, "8", true)
+	if mirror, _ := s.Current().GroupConfig("t", "g").CopiedBy(); mirror != "" {
+		t.Errorf("a later mirror with the name %s would delete the local value", mirror)
+	}
+	s.PutGroupConfig(copied)
+	if c, _ := s.copyFrom("other", SourceSettings{Group: "g"}); c.Values[ShareDeliveryLimit] != "7" {
+		t.Errorf("another mirror has left %v", c.Values)
 	}
 }
 

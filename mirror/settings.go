@@ -205,8 +205,11 @@ func (s *settingsCopy) addGroups(
 			case r.ErrorCode == kerr.GroupAuthorizationFailed.Code:
 				denied = append(denied, name)
 			case r.ErrorCode == kerr.InvalidRequest.Code: // Kafka has group configs from 4.0
-			case r.ErrorCode != 0:
+			case kerr.IsRetriable(kerr.ErrorForCode(r.ErrorCode)):
 				s.err = fmt.Errorf("group %.200q: %w", name, sourceError(r.ErrorCode))
+			case r.ErrorCode != 0:
+				// A service that imitates Kafka may always respond like this, which must not prevent a promotion.
+				s.omit(&metadata.SourceSettings{Group: name}, "its configs: "+sourceError(r.ErrorCode).Error())
 			default:
 				s.addGroup(name, r.Configs, snap, topics, foreign)
 			}

@@ -84,7 +84,12 @@ func TestConfigsOfKafkasGroupsAreCopiedOrNamed(t *testing.T) {
 		for _, c := range []struct {
 			code    int16
 			finding string
-		}{{0, ""}, {kerr.GroupAuthorizationFailed.Code, "DescribeConfigs"}, {kerr.UnknownServerError.Code, "cannot be copied"}} {
+		}{
+			{0, ""},
+			{kerr.GroupAuthorizationFailed.Code, "DescribeConfigs"},
+			{kerr.UnknownServerError.Code, "without its configs"},
+			{kerr.RequestTimedOut.Code, "cannot be copied"},
+		} {
 			f.source.Change(func() { code = c.code })
 			f.wait(configInterval + trackInterval)
 			f.expectOmitted(c.finding)

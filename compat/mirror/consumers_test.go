@@ -161,6 +161,14 @@ func testConsumersContinue(t *testing.T, source *peer, kafka harness.Server, pro
 	write(source, 10, 19)
 	felix.ctl("mirror promote m", "writable")
 	write(felix.peer, 20, 20)
+	copied, err := (&kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "workers",
+		ConfigNames: []string{"share.auto.offset.reset"},
+	}}}).RequestWith(ctx, felix.dial())
+	must(t, err)
+	if got := *copied.Resources[0].Configs[0].Value; got != "earliest" {
+		t.Errorf("the share group's share.auto.offset.reset is %s, but earliest on Kafka", got)
+	}
 
 	proxy.switchTo(felix.addr)
 	for _, c := range groups {

@@ -547,7 +547,8 @@ func TestQueueFollowsItsShareGroupUntilAWorkerPollsIt(t *testing.T) {
 		finish(1)
 		m := startTarget(t, 3).create(source.nodes[0].Addrs().Kafka, apitypes.MirrorSettings{})
 		m.awaitEnd("jobs", 5)
-		time.Sleep(15 * time.Second)
+		m.promote(time.Minute)
+		m.awaitState("jobs", apitypes.MirrorStopped)
 		expectJob := func(want int64) {
 			t.Helper()
 			queue := m.native().Queue(client.Stream{Name: "jobs"}, "workers")
