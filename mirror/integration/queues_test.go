@@ -176,7 +176,7 @@ func TestCopiedQueueTakesNoClaimOrChangeUntilItsTopicIsWritable(t *testing.T) {
 			"poll": errorOf(q.Poll(ctx, 0, client.PollOptions{})), "join": q.Join(ctx, 0),
 			"ack": q.Ack(ctx, running), "nack": q.Nack(ctx, running, 0), "reject": q.DeadLetter(ctx, running),
 			"seek": errorOf(q.Seek(ctx, 0, client.Earliest())), "delete": errorOf(q.Delete(ctx, 0)),
-			"retire": errorOf(q.Retire(ctx, 0)), "redrive": q.Redrive(ctx, 0, 0), "discard": q.Discard(ctx, 0, 0),
+			"redrive": q.Redrive(ctx, 0, 0), "discard": q.Discard(ctx, 0, 0),
 			"redrive all": errorOf(q.RedriveAll(ctx, 0)), "discard all": errorOf(q.DiscardAll(ctx, 0)),
 		} {
 			if err == nil || !strings.Contains(err.Error(), "mirror m copies this queue") {

@@ -25,7 +25,7 @@ type MirrorSkipped struct {
 }
 
 // ReasonInternalTopic is the MirrorSkipped.Reason that needs no action.
-const ReasonInternalTopic = "it is an internal topic, or no matching pattern has its prefix __ or _redpanda."
+const ReasonInternalTopic = "it is an internal topic, or no matching pattern has its prefix _redpanda. or __"
 
 // Mirror holds the settings of a mirror without its secrets, and its state.
 type Mirror struct {
