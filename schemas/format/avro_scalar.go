@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"uuid"
 
 	"github.com/twmb/avro"
 )
@@ -83,7 +82,7 @@ func (e *avroEncoder) scalar(t *avroType, v any) error {
 		return e.float(t, v)
 	case "string":
 		text := as[string](v)
-		if t.attributes["logicalType"] == "uuid" && !isUUID(text) {
+		if t.attributes["logicalType"] == "uuid" && !uuidText.MatchString(text) {
 			return misfitf("must be a uuid like 0b9f6c1e-3a52-4c7d-8e14-5d2a7f90c3b6, and cannot be %.64q", v)
 		}
 		e.out = appendSized(e.out, text)
@@ -103,12 +102,8 @@ func (e *avroEncoder) scalar(t *avroType, v any) error {
 	return nil
 }
 
-// isUUID accepts only the form with hyphens and nothing around it, because Java's readers accept no other.
-func isUUID(text string) bool {
-	const textBytes = 36
-	_, err := uuid.Parse(text)
-	return err == nil && len(text) == textBytes
-}
+// uuidText matches only the form with hyphens and nothing around it, because Java's readers accept no other.
+var uuidText = regexp.MustCompile(`^[[:xdigit:]]{8}(?:-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}$`)
 
 // exactNumber returns the value of a JSON number.
 func (e *avroEncoder) exactNumber(number json.Number) (*big.Rat, error) {
