@@ -118,12 +118,16 @@ func loadUsers(r *request) (any, error) {
 
 func loadUser(r *request) (any, error) {
 	var u user
-	if err := r.get(r.tenantPath("users", r.path("user")), &u.User); err != nil {
-		return nil, err
-	}
+	accountErr := r.get(r.tenantPath("users", r.path("user")), &u.User)
 	rules, err := r.loadRules()
-	page := rules.describe(u.Principal, r.ruleForm(rules))
-	page.User = &u
+	page := rules.describe(r.subject(), r.ruleForm(rules))
+	switch {
+	case accountErr == nil:
+		page.User = &u
+	case statusOf(accountErr)/100 != 4 || !rules.mention(r.subject()):
+		// Rules take effect without an account, as for a certificate, so a page with rules is shown without it.
+		return nil, accountErr
+	}
 	return page, err
 }
 

@@ -28,6 +28,14 @@ func subjectLink(subject string) string {
 	return link("access", "roles", subject)
 }
 
+// pageAfterChange is like subjectLink, but its page also exists for a user without an account or rules.
+func (r *request) pageAfterChange(subject string) string {
+	if name, ok := strings.CutPrefix(subject, userPrefix); ok && r.get(r.tenantPath("users", name), nil) != nil {
+		return link("access", "roles", subject)
+	}
+	return subjectLink(subject)
+}
+
 // policy returns the policy in the form. The field "action" names the form, so the policy's action is in "allow".
 func (r *request) policy() apitypes.Policy {
 	return apitypes.Policy{Subject: r.subject(), Object: r.ruleObject(), Action: r.value("allow")}
@@ -51,7 +59,7 @@ func ruleActions() map[string]action {
 			},
 			run: func(r *request) (outcome, error) {
 				p := r.policy()
-				return outcome{message: fmt.Sprintf(done, p.Action, p.Object), next: subjectLink(p.Subject)},
+				return outcome{message: fmt.Sprintf(done, p.Action, p.Object), next: r.pageAfterChange(p.Subject)},
 					r.rest(method, r.tenantPath("rbac", "policies"), p, nil)
 			},
 		}
@@ -64,7 +72,7 @@ func ruleActions() map[string]action {
 			},
 			run: func(r *request) (outcome, error) {
 				g := r.grouping()
-				return outcome{message: fmt.Sprintf(done, g.Role, g.User), next: subjectLink(r.subject())},
+				return outcome{message: fmt.Sprintf(done, g.Role, g.User), next: r.pageAfterChange(r.subject())},
 					r.rest(method, r.tenantPath("rbac", "groupings"), g, nil)
 			},
 		}
@@ -113,13 +121,20 @@ func (r *request) loadRules() (*accessRules, error) {
 	return rules, err
 }
 
-// names returns the sorted subjects of all rules, except users.
+// names returns the sorted subjects of all rules.
 func (a *accessRules) names() []string {
 	names := slices.Concat(slices.Collect(maps.Keys(a.policies)), slices.Collect(maps.Keys(a.roles)),
 		slices.Collect(maps.Keys(a.members)))
 	slices.Sort(names)
-	return slices.DeleteFunc(slices.Compact(names), func(s string) bool { return strings.HasPrefix(s, userPrefix) })
+	return slices.Compact(names)
 }
+
+// mention reports whether a rule names subject.
+func (a *accessRules) mention(subject string) bool {
+	return len(a.policies[subject])+len(a.roles[subject])+len(a.members[subject]) > 0
+}
+
+func isUser(subject string) bool { return strings.HasPrefix(subject, userPrefix) }
 
 // effectivePermission is a permission and the rule that it comes from.
 type effectivePermission struct {
@@ -198,8 +213,11 @@ type subjectPage struct {
 	KnownRoles     []string
 }
 
+// NamesUser reports whether the subject is a user, with or without an account, or all users.
+func (p subjectPage) NamesUser() bool { return isUser(p.Name) }
+
 func (a *accessRules) describe(subject string, form ruleForm) subjectPage {
-	names := a.names()
+	names := slices.DeleteFunc(a.names(), isUser)
 	return subjectPage{
 		ruleForm: form, Name: subject, Permissions: withOverrides(a.effective(subject)),
 		Roles: a.roles[subject], Members: a.members[subject], KnownRoles: names[:min(len(names), pageSize)],
@@ -225,7 +243,21 @@ type roleList struct {
 
 func loadRoles(r *request) (any, error) {
 	rules, err := r.loadRules()
-	list, names := roleList{ruleForm: r.ruleForm(rules)}, rules.names()
+	if err != nil {
+		return nil, err
+	}
+	// The list of users leads to the rules of accounts. All other subjects must be here, or their rules could not be
+	// found: a certificate's user, a deleted user with a denial, and any user for someone who may not see that list.
+	users, err := getAll[apitypes.User](r, r.tenantPath("users"))
+	if err != nil && statusOf(err) != http.StatusForbidden {
+		return nil, err
+	}
+	accounts := map[string]bool{}
+	for _, u := range users {
+		accounts[u.Principal] = true
+	}
+	list := roleList{ruleForm: r.ruleForm(rules)}
+	names := slices.DeleteFunc(rules.names(), func(name string) bool { return accounts[name] })
 	first, _ := slices.BinarySearch(names, r.raw("cursor"))
 	if first == len(names) && r.dropCursor() {
 		first = 0
@@ -236,5 +268,5 @@ func loadRoles(r *request) (any, error) {
 	for _, name := range names {
 		list.Roles = append(list.Roles, roleRow{name, rules.policies[name], rules.roles[name], rules.members[name]})
 	}
-	return list, err
+	return list, nil
 }

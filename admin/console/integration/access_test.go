@@ -3,11 +3,13 @@ package integration
 import (
 	"html"
 	"net/http"
+	"net/url"
 	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/internal/testhttp"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -84,4 +86,42 @@ func TestAccessForms(t *testing.T) {
 		own.post("/caches/default/c", "action", "put", "key", "k").
 			want(http.StatusUnprocessableEntity, "permission cache.write on cache:default/default/c")
 	})
+}
+
+func TestRulesOfANameWithoutAnAccountCanBeFoundAndRevoked(t *testing.T) {
+	t.Parallel()
+	node := servertest.Start(t)
+	b := signInByLink(t, node)
+	createUser(t, node, "nina", "stream.subscribe:stream:default/default/*")
+	const action, object = "kafka.read", "kafka-topic:default/orders"
+	for _, subject := range []string{"user:device", "user:CN=app,O=A/B", "user:*"} {
+		node.CallAPI(http.MethodPost, "/v1/tenants/default/rbac/policies",
+			apitypes.Policy{Subject: subject, Action: action, Object: object})
+		path := "/access/roles/" + url.PathEscape(subject)
+		b.get("/access/roles").want(http.StatusOK, ">"+subject+"<").without("user:nina")
+		b.get(path).want(http.StatusOK, object, "Revoke", "Applies to")
+		if subject == "user:device" {
+			path = "/access/users/device"
+			b.get(path).want(http.StatusOK, object, "Revoke").without("New password")
+		}
+		b.post(path, "action", "revoke", "allow", action, "object", object, "confirm", action).want(http.StatusOK, "Revoked")
+		b.get("/access/roles").want(http.StatusOK).without(">" + subject + "<")
+	}
+	b.get("/access/users/device").want(http.StatusNotFound)
+
+	viewer := signIn(t, node, "vera", createUser(t, node, "vera", "rbac.view:tenant:default"))
+	viewer.get("/access/roles").want(http.StatusOK, "user:nina")
+	viewer.get("/access/users/nina").want(http.StatusOK, "stream.subscribe").without("New password", ">Revoke<")
+	viewer.get("/access/users/nobody").want(http.StatusForbidden)
+}
+
+func TestDeletingAUserListsItsPausedSchedules(t *testing.T) {
+	t.Parallel()
+	node := servertest.Start(t)
+	node.CreateStream("billing", 1)
+	secret := createUser(t, node, "shop", "stream.publish:stream:default/default/billing")
+	testhttp.Client{T: t, Addr: "shop:" + secret + "@" + node.Addrs().HTTP}.
+		Expect(http.StatusOK, "", "PUT /topics/billing/schedules/sweep", `{"cron":"@yearly"}`)
+	signInByLink(t, node).post("/access/users/shop", "action", "delete", "confirm", "shop").
+		want(http.StatusOK, "Paused 1 schedule (billing/sweep)")
 }
