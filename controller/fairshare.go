@@ -66,9 +66,7 @@ func (s *state) admit(m *metadata.Image, more metadata.Footprint) error {
 	}
 	before, after := usageOf(s.image, g, metadata.Footprint{}), usageOf(m, g, more)
 	for _, l := range sharedLimits {
-		if l.measure == metadata.MemoryBytes && s.memory != nil {
-			l.capacity = s.memory.Limit()
-		}
+		l.capacity = s.capacityOf(l)
 		if owner, used, limit := l.exceeded(g, &before, &after); used > 0 {
 			s.memory.For(owner).Reject()
 			remedy := "delete unused ones"
@@ -80,6 +78,14 @@ func (s *state) admit(m *metadata.Image, more metadata.Footprint) error {
 		}
 	}
 	return nil
+}
+
+// capacityOf returns the capacity of l on this node, or 0 if it is unlimited.
+func (s *state) capacityOf(l sharedLimit) int64 {
+	if l.measure == metadata.MemoryBytes && s.memory != nil {
+		return s.memory.Limit()
+	}
+	return l.capacity
 }
 
 func describe(o budget.Owner) string {

@@ -304,11 +304,6 @@ func TestOneUserCannotExhaustMetadata(t *testing.T) {
 		"users": func(tenant string, i int) metadata.Command {
 			return metadata.CreateUser{User: metadata.User{Tenant: tenant, Name: fmt.Sprint("u", i)}}
 		},
-		"logins": func(tenant string, i int) metadata.Command {
-			return metadata.CreateLogin{Login: metadata.Login{
-				Tenant: tenant, Principal: "p", ID: fmt.Sprint(i), Issuer: "i", Request: make([]byte, 30<<10), Expires: 1,
-			}}
-		},
 		"revocations": func(tenant string, i int) metadata.Command {
 			return metadata.RevokePrincipal{Revocation: metadata.Revocation{Tenant: tenant, Principal: long(i)}}
 		},

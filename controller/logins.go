@@ -63,7 +63,7 @@ func deleteLogins(b *metadata.Builder, tenant string, match func(*metadata.Login
 	}
 }
 
-func createLogin(b *metadata.Builder, c metadata.CreateLogin) error {
+func (s *state) createLogin(b *metadata.Builder, c metadata.CreateLogin) error {
 	l := &c.Login
 	if b.Current().Tenant(l.Tenant).Issuer(l.Issuer) == nil {
 		return errUnknownIssuer
@@ -81,6 +81,7 @@ func createLogin(b *metadata.Builder, c metadata.CreateLogin) error {
 	}
 	makeRoomForLogin(b, l)
 	b.PutLogin(l)
+	s.evictLogins(b, l)
 	return nil
 }
 
@@ -91,7 +92,7 @@ func makeRoomForLogin(b *metadata.Builder, l *metadata.Login) {
 	for _, o := range own {
 		total += o.Bytes()
 	}
-	slices.SortStableFunc(own, func(x, y *metadata.Login) int { return cmp.Compare(x.Expires, y.Expires) })
+	slices.SortStableFunc(own, byExpiry)
 	for ; len(own) >= metadata.MaxSmallLoginsPerPrincipal || total > metadata.MaxLoginBytesPerPrincipal; own = own[1:] {
 		total -= own[0].Bytes()
 		b.DeleteLogin(own[0])

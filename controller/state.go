@@ -186,7 +186,7 @@ func (s *state) executeAccess(b *metadata.Builder, position uint64, cmd metadata
 	case metadata.DeleteIssuer:
 		res.Err = deleteIssuer(b, c)
 	case metadata.CreateLogin:
-		res.Err = createLogin(b, c)
+		res.Err = s.createLogin(b, c)
 	case metadata.RefreshLogin:
 		res.Err = refreshLogin(b, c)
 	case metadata.RevokePrincipal:

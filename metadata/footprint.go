@@ -190,9 +190,10 @@ func (u *User) account() (string, *string, Footprint) {
 	return u.Tenant, &u.Owner, ruleFootprint(u.Bytes() + len(u.Owner))
 }
 
-func (l *Login) account() (string, *string, Footprint) {
-	return l.Tenant, &l.Owner, ruleFootprint(l.Bytes() + len(l.Owner))
-}
+// Footprint returns what the login is charged.
+func (l *Login) Footprint() Footprint { return ruleFootprint(l.Bytes() + len(l.Owner)) }
+
+func (l *Login) account() (string, *string, Footprint) { return l.Tenant, &l.Owner, l.Footprint() }
 
 func (r *Revocation) account() (string, *string, Footprint) {
 	return r.Tenant, &r.Owner, ruleFootprint(r.Bytes() + len(r.Owner))
