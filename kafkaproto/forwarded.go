@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/netip"
 	"reflect"
@@ -49,6 +50,9 @@ func (f *ForwardedChanges) Apply(
 	}
 	if err == nil && (id.Caller.Tenant != claimed.Tenant || id.Caller.Incarnation != claimed.Incarnation) {
 		err = access.ErrBadCredentials
+	}
+	if errors.Is(err, access.ErrUnconfirmed) {
+		return metadata.Result{Err: err}, nil
 	}
 	if err != nil {
 		f.Audit.AuthenticationFailed(actor, auth.DetailOf(err))

@@ -65,7 +65,7 @@ func (s *Server) authenticate(c *call) error {
 	}
 	id, err := s.opts.Verifier.Verify(c.ctx, tenant, token)
 	if errcode.Of(err) == errcode.Overloaded {
-		return err
+		return credentialUnconfirmed()
 	}
 	if err != nil {
 		return c.rejectToken(tenant, token, err)

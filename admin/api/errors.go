@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 )
@@ -100,6 +101,10 @@ func toAPIError(err error) *apiError {
 	default:
 		return newError(http.StatusInternalServerError, codeInternal, "internal error; see the server log")
 	}
+}
+
+func credentialUnconfirmed() *apiError {
+	return newError(http.StatusServiceUnavailable, codeUnavailable, "%s", access.ErrUnconfirmed)
 }
 
 func unavailable() *apiError {

@@ -92,7 +92,7 @@ func (v *Authenticator) verifyStatic(
 	// right guess would succeed at once.
 	if mismatch != nil || !generatedSecret.MatchString(password) {
 		at := Attempt{Tenant: tenant, From: from}
-		err = v.Users.limitNewGuesses(ctx, at, v.Users.passwords.hash("static", at, password),
+		_, err = v.Users.limitNewGuesses(ctx, at, v.Users.passwords.hash("static", at, password),
 			func() error { return mismatch })
 	}
 	if err != nil {
@@ -153,6 +153,18 @@ func (v *Authenticator) VerifyCertificate(cert *x509.Certificate) (id Client, er
 	if err == nil && revoked.Time() >= max(1, cert.NotBefore.Unix()) {
 		err = errcode.New(errcode.AuthenticationFailed, "the user was revoked after the certificate was issued")
 	}
+	return id, err
+}
+
+// verifyCertificateWithLatest is VerifyCertificate for a protocol in which a rejection is final. The certificate's
+// tenant may be new.
+func (v *Authenticator) verifyCertificateWithLatest(
+	ctx context.Context, cert *x509.Certificate,
+) (id Client, err error) {
+	err = v.Users.withLatest(ctx, func(*metadata.Image) (err error) {
+		id, err = v.VerifyCertificate(cert)
+		return err
+	})
 	return id, err
 }
 

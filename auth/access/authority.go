@@ -35,6 +35,8 @@ type Authority struct {
 	passwords *passwordCache
 	hashing   *semaphore.Weighted // limits the CPUs that hash passwords
 
+	unconfirmed rate.Sometimes // limits the warnings about ErrUnconfirmed
+
 	// These are zero outside the development container.
 	kafka      KafkaRules
 	configured map[string]*configuredUser
@@ -47,6 +49,8 @@ func New(metadata Metadata, now func() time.Time) *Authority {
 		warnings: rate.Sometimes{First: 10, Interval: 10 * time.Second},
 		guesses:  newGuessLimiter(), passwords: newPasswordCache(),
 		hashing: semaphore.NewWeighted(int64(max(1, runtime.GOMAXPROCS(0)/4))),
+
+		unconfirmed: rate.Sometimes{Interval: 10 * time.Second},
 	}
 }
 
@@ -59,11 +63,45 @@ func (a *Authority) Now() time.Time { return a.now() }
 // syncTimeout limits the wait for newer metadata, so that known credentials work without the controllers.
 const syncTimeout = 2 * time.Second
 
-// catchUp reports whether there are credentials or rules newer than m. They may just have been created through
-// another node.
-func (a *Authority) catchUp(ctx context.Context, m *metadata.Image) bool {
-	_ = a.sync(ctx) // fall back to the local image
-	return a.metadata.Image().AccessVersion() != m.AccessVersion()
+// ErrUnconfirmed replaces the rejection of a credential that may have been created through another node. Clients retry
+// it, but would take a rejection as final. It is the same for all causes, so that it reveals no user or tenant.
+var ErrUnconfirmed = errcode.New(errcode.Overloaded,
+	"this node does not know the credential, and cannot reach a controller: try again, or use another node")
+
+// withLatest calls verify. If that rejects a credential, it fetches the latest metadata, and calls verify again unless
+// the access rules and credentials are the same.
+func (a *Authority) withLatest(ctx context.Context, verify func(*metadata.Image) error) error {
+	m := a.metadata.Image()
+	rejection := verify(m)
+	if !isRejection(rejection) {
+		return rejection
+	}
+	syncErr := a.sync(ctx)
+	if latest := a.metadata.Image(); latest.AccessVersion() != m.AccessVersion() {
+		switch err := verify(latest); {
+		case errors.Is(err, ErrThrottled):
+			return ErrUnconfirmed // unlike err, it counts as a guess, which the first call has been
+		case !isRejection(err):
+			return err
+		default:
+			rejection = err
+		}
+	}
+	return a.confirm(rejection, syncErr)
+}
+
+func isRejection(err error) bool { return errcode.Of(err) == errcode.AuthenticationFailed }
+
+// confirm returns a rejection if the sync that preceded it has succeeded, and otherwise ErrUnconfirmed.
+func (a *Authority) confirm(rejection, syncErr error) error {
+	if syncErr == nil {
+		return rejection
+	}
+	a.unconfirmed.Do(func() {
+		a.logger.Warn("asking clients with unknown credentials to retry, because no controller is reachable: "+
+			"see felixctl cluster status", zap.String("cause", auth.DetailOf(rejection)), zap.Error(syncErr))
+	})
+	return ErrUnconfirmed
 }
 
 func (a *Authority) sync(ctx context.Context) error {
@@ -72,7 +110,7 @@ func (a *Authority) sync(ctx context.Context) error {
 	return a.metadata.Sync(ctx)
 }
 
-// Keys implements auth.KeySource. A tenant name supplied by a client never triggers a network request.
+// Keys implements auth.KeySource. It reads only the local metadata.
 func (a *Authority) Keys(_ context.Context, tenant string) ([]auth.Key, error) {
 	t := a.metadata.Image().Tenant(tenant)
 	if t == nil {
@@ -97,37 +135,38 @@ func (a *Authority) NewVerifier(audience string) (*Verifier, error) {
 	return &Verifier{authority: a, tokens: tokens}, err
 }
 
-// errLoginUnknown has a kind that clients retry. They would take a rejection as final.
-var errLoginUnknown = errcode.New(errcode.Overloaded,
-	"this node does not know the token's login, and cannot reach a controller: try again, or use another node")
-
-// Verify is like auth.Verifier.Verify, but also applies revocations and the current access rules. It fails with
-// errcode.Overloaded if the token's login may not have reached this node yet.
+// Verify is like auth.Verifier.Verify, but also applies revocations and the current access rules. It can also fail with
+// ErrUnconfirmed.
 func (v *Verifier) Verify(ctx context.Context, tenant, token string) (*auth.Identity, error) {
-	signed, err := v.tokens.Verify(ctx, tenant, token)
-	if err != nil {
-		return nil, err
+	id, final, err := v.verify(ctx, tenant, token)
+	if final {
+		return id, err
 	}
-	id, err := v.authority.startSession(signed)
-	if errors.Is(err, auth.ErrLoginEnded) {
-		return nil, &auth.CredentialError{Reason: auth.ReasonExpired, Err: err}
+	// This cannot use withLatest, which would miss a new login.
+	syncErr := v.authority.sync(ctx)
+	if id, final, err = v.verify(ctx, tenant, token); final {
+		return id, err
 	}
-	if err != nil {
-		if v.authority.sync(ctx) != nil && v.authority.mayLackLogin(signed) {
-			return nil, errLoginUnknown
-		}
-		id, err = v.authority.startSession(signed)
-	}
-	if err != nil {
-		return nil, &auth.CredentialError{Reason: auth.ReasonRevoked}
-	}
-	return id, nil
+	return nil, v.authority.confirm(err, syncErr)
 }
 
-// mayLackLogin reports whether id names a login that this node neither has nor knows to be revoked.
-func (a *Authority) mayLackLogin(id *auth.Identity) bool {
-	m, s := a.metadata.Image(), session{authority: a, original: id}
-	return !s.loadLoginLocked(m) && !s.isRevoked(m)
+// verify uses the local metadata. The result is final unless it is a rejection that newer metadata could reverse.
+func (v *Verifier) verify(ctx context.Context, tenant, token string) (_ *auth.Identity, final bool, _ error) {
+	signed, err := v.tokens.Verify(ctx, tenant, token)
+	if err != nil {
+		// The tenant or its signing key may be new. The other reasons, such as the expiry, depend only on the token.
+		reason := auth.ReasonOf(err)
+		return nil, reason != auth.ReasonUnknownTenant && reason != auth.ReasonSignature, err
+	}
+	switch id, err := v.authority.startSession(signed); {
+	case err == nil:
+		return id, true, nil
+	case errors.Is(err, auth.ErrLoginEnded):
+		return nil, true, &auth.CredentialError{Reason: auth.ReasonExpired, Err: err}
+	}
+	// The token's secret, issuer or login may be new, but a revocation is never undone.
+	final = principalWasRevoked(v.authority.metadata.Image(), signed)
+	return nil, final, &auth.CredentialError{Reason: auth.ReasonRevoked}
 }
 
 // Identify starts a session for a principal that the caller has authenticated, for example by its client certificate.

@@ -12,6 +12,7 @@
 //   - A session of a login ends with that login, although it outlasts its token.
 //   - Secrets are stored only as SCRAM keys (RFC 5802), which also verify plaintext passwords.
 //   - An unknown user causes the same work and the same error as a wrong secret.
+//   - A credential that newer metadata could make valid is rejected only after a sync; see [ErrUnconfirmed].
 //   - Failed attempts delay only their source address, so an attacker cannot lock out a user elsewhere.
 //
 // Lock order: session.mu, then grantCache.mu.

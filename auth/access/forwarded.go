@@ -30,7 +30,10 @@ func (f *Forwarded) Authenticate(
 	case c.Token != "":
 		return v.VerifyToken(ctx, tenant, c.Token)
 	case c.ClientKey != "":
-		id.Source, err = v.Users.VerifyClientKey(Attempt{Tenant: tenant, User: c.User, From: from}, c.ClientKey)
+		err = v.Users.withLatest(ctx, func(*metadata.Image) (err error) {
+			id.Source, err = v.Users.VerifyClientKey(Attempt{Tenant: tenant, User: c.User, From: from}, c.ClientKey)
+			return err
+		})
 		return id, err
 	case c.Signature != "":
 		id.Source, err = v.Signatures.Verify(ctx, Attempt{Tenant: tenant, User: c.User, From: from}, c.Signature)
@@ -38,7 +41,7 @@ func (f *Forwarded) Authenticate(
 	case c.StaticPassword != "":
 		return v.verifyStatic(ctx, from, tenant, c.StaticPassword)
 	case c.Certificates != "":
-		return f.verifyChain([]byte(c.Certificates))
+		return f.verifyChain(ctx, []byte(c.Certificates))
 	}
 	return v.anonymous(f.AnonymousTenant, tenant)
 }
@@ -54,7 +57,7 @@ func (f *Forwarded) Identify(ctx context.Context, tenant string, c metadata.Clie
 }
 
 // verifyChain repeats the checks of a TLS handshake, except that the client holds the private key.
-func (f *Forwarded) verifyChain(der []byte) (Client, error) {
+func (f *Forwarded) verifyChain(ctx context.Context, der []byte) (Client, error) {
 	chain, err := x509.ParseCertificates(der)
 	if err != nil || f.ClientCAs == nil {
 		return Client{}, cmp.Or(err, errors.New("this controller has no kafka.client_ca"))
@@ -69,5 +72,5 @@ func (f *Forwarded) verifyChain(der []byte) (Client, error) {
 	if _, err := chain[0].Verify(opts); err != nil {
 		return Client{}, err
 	}
-	return f.Authenticator.VerifyCertificate(chain[0])
+	return f.Authenticator.verifyCertificateWithLatest(ctx, chain[0])
 }

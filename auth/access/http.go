@@ -75,7 +75,7 @@ func (a *HTTPAuthenticator) AuthenticateSigned(
 	case scheme != "":
 		err = errNoCredential
 	case a.listener.Certificates && hasCertificate:
-		id, err = a.users.VerifyCertificate(r.TLS.PeerCertificates[0])
+		id, err = a.users.verifyCertificateWithLatest(r.Context(), r.TLS.PeerCertificates[0])
 		for _, cert := range r.TLS.PeerCertificates {
 			id.Credential.Certificates += string(cert.Raw)
 		}

@@ -3,7 +3,6 @@ package access
 import (
 	"context"
 	"crypto/hmac"
-	"errors"
 	"net/netip"
 
 	"github.com/felixlog/felix/auth"
@@ -24,7 +23,8 @@ type Attempt struct {
 	From         netip.Addr
 }
 
-// VerifyPassword authenticates a user by its plaintext secret. It returns ErrBadCredentials or ErrThrottled.
+// VerifyPassword authenticates a user by its plaintext secret. It returns ErrBadCredentials, ErrThrottled or
+// ErrUnconfirmed.
 func (a *Authority) VerifyPassword(ctx context.Context, at Attempt, secret string) (*auth.Identity, error) {
 	id, _, err := a.VerifyPasswordKey(ctx, at, secret)
 	return id, err
@@ -43,12 +43,20 @@ func (a *Authority) VerifyPasswordKey(
 		}
 	}
 	var credential string
-	err = a.limitNewGuesses(ctx, at, hash, func() error {
+	check := func() error {
 		return a.withLatest(ctx, func(m *metadata.Image) (err error) {
 			credential, clientKey, err = a.matchPassword(ctx, m, at, secret, hash)
 			return err
 		})
-	})
+	}
+	repeated, err := a.limitNewGuesses(ctx, at, hash, check)
+	if repeated {
+		// The password is known to be wrong only for the credentials that this node has.
+		if syncErr := a.sync(ctx); syncErr != nil {
+			return nil, "", a.confirm(err, syncErr)
+		}
+		_, err = a.limitNewGuesses(ctx, at, hash, check)
+	}
 	if err != nil {
 		return nil, "", err
 	}
@@ -115,8 +123,13 @@ func (a *Authority) VerifyProof(
 	ctx context.Context, at Attempt, mechanism metadata.Mechanism, proves func(metadata.Credential) bool,
 ) (*auth.Identity, error) {
 	var credential string
+	announced := KeyFactors(a.metadata.Image(), at.Tenant, at.User, mechanism)
 	match := func(m *metadata.Image) error {
-		decoy := SaltedCredential(mechanism, KeyFactors(m, at.Tenant, at.User, mechanism), []byte(NewSecret()), a.now())
+		factors := KeyFactors(m, at.Tenant, at.User, mechanism)
+		if factors != announced {
+			return ErrUnconfirmed // the client has hashed its secret with an outdated salt, and must start again
+		}
+		decoy := SaltedCredential(mechanism, factors, []byte(NewSecret()), a.now())
 		list := a.User(m, at.Tenant, at.User).CredentialsFor(mechanism)
 		for len(list) < 2 { // always try two credentials, so that timing does not reveal how many exist
 			list = append(list, decoy)
@@ -133,19 +146,6 @@ func (a *Authority) VerifyProof(
 		return nil, err
 	}
 	return a.identifyUser(at, credential)
-}
-
-// withLatest calls match, and once more if it finds no credential and there are newer ones.
-func (a *Authority) withLatest(ctx context.Context, match func(*metadata.Image) error) error {
-	m := a.metadata.Image()
-	err := match(m)
-	if errors.Is(err, ErrBadCredentials) && a.catchUp(ctx, m) {
-		// The first check has shown that the guess is wrong, so it counts even if the second cannot run.
-		if second := match(a.metadata.Image()); !errors.Is(second, ErrThrottled) {
-			return second
-		}
-	}
-	return err
 }
 
 // identifyUser starts a session for the user's credential with the given ID.

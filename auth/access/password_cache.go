@@ -84,13 +84,14 @@ func putLimited[K comparable, V any](m map[K]V, key K, value V) {
 
 // limitNewGuesses is like LimitGuesses, but rejects a password that is known to be wrong without using the allowance.
 // One client with an old secret would otherwise throttle all others at its address. A repeat teaches an attacker
-// nothing.
-func (a *Authority) limitNewGuesses(ctx context.Context, at Attempt, hash passwordHash, check func() error) error {
+// nothing. The error for a repeat is ErrBadCredentials.
+func (a *Authority) limitNewGuesses(
+	ctx context.Context, at Attempt, hash passwordHash, check func() error,
+) (repeated bool, _ error) {
 	p := wrongPassword{hash, connlimit.Source(at.From)}
 	if a.passwords.isWrong(p, credentialIDs(a.metadata.Image(), at)) {
-		return ErrBadCredentials
+		return true, ErrBadCredentials
 	}
-	repeated := false
 	err := a.LimitGuesses(ctx, at, func() error {
 		// The IDs are read before the check, so that a change during it cannot mark the new password as wrong.
 		credentials := credentialIDs(a.metadata.Image(), at)
@@ -98,15 +99,15 @@ func (a *Authority) limitNewGuesses(ctx context.Context, at Attempt, hash passwo
 			return nil // a concurrent attempt has been charged for it
 		}
 		err := check()
-		if errors.Is(err, ErrBadCredentials) {
+		if errors.Is(err, ErrBadCredentials) || errors.Is(err, ErrUnconfirmed) {
 			a.passwords.putWrong(p, credentials)
 		}
 		return err
 	})
 	if repeated {
-		return ErrBadCredentials
+		return true, ErrBadCredentials
 	}
-	return err
+	return false, err
 }
 
 func credentialIDs(m *metadata.Image, at Attempt) (list []string) {

@@ -99,7 +99,7 @@ func TestOnlyAWrongPasswordWaitsForUnreachableControllers(t *testing.T) {
 		f.partitioned = true
 		f.expect("secret", nil)
 		testutil.ExpectElapsed(t, start, 0)
-		f.expect("wrong", ErrBadCredentials)
+		f.expect("wrong", ErrUnconfirmed)
 		testutil.ExpectElapsed(t, start, 2*time.Second)
 	})
 }
