@@ -167,15 +167,40 @@ func TestSCRAMClientThatGotAnOutdatedSaltRetries(t *testing.T) {
 	f.check(f.provingNewUser(t.Context()))
 }
 
-func TestExpiredTokenIsRejectedOnANodeThatIsCutOff(t *testing.T) {
+func TestExpiredTokenOrLoginIsRejectedOnANodeThatIsCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newEmptyFixture(t)
-		verify := f.verifying("t", f.mint(auth.Claims{Principal: "app", Issued: time.Now().Add(-2 * time.Hour)}))
 		f.partitioned = true
-		if err := verify(t.Context()); auth.ReasonOf(err) != auth.ReasonExpired {
-			t.Errorf("got %+v", err)
+		for _, claims := range []auth.Claims{
+			{Principal: "app", Issued: time.Now().Add(-2 * time.Hour)},
+			{Principal: "app", Origin: &auth.Origin{LoginExpires: time.Now().Unix()}},
+		} {
+			if err := f.verifying("t", f.mint(claims))(t.Context()); auth.ReasonOf(err) != auth.ReasonExpired {
+				t.Errorf("got %+v", err)
+			}
 		}
 	})
+}
+
+func TestMetadataThatArrivesDuringAFailedSyncIsUsed(t *testing.T) {
+	// A throttled second check must not hide that the first was a guess.
+	for second, want := range map[error]error{nil: nil, ErrThrottled: ErrUnconfirmed, ErrBadCredentials: ErrUnconfirmed} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newEmptyFixture(t)
+			first := f.image
+			f.partitioned = true
+			err := f.withLatest(t.Context(), func(m *metadata.Image) error {
+				if m != first {
+					return second
+				}
+				f.addRules("user:new", mayPublish)
+				return ErrBadCredentials
+			})
+			if !errors.Is(err, want) {
+				t.Errorf("after %v: got %v, want %v", second, err, want)
+			}
+		})
+	}
 }
 
 func TestNewGuessesCountOnANodeThatIsCutOff(t *testing.T) {

@@ -136,6 +136,18 @@ func TestAuthorInTheShortFormIgnoresRevocations(t *testing.T) {
 	f.expectAuthor(f.passwordAuthor(), "")
 }
 
+func TestShortFormIsStoredOnlyIfTheAuthorsOwnRulesAllowTheWrite(t *testing.T) {
+	f := newAuthorFixture(t, metadata.MetadataV3)
+	for principal, want := range map[string]string{"p:job": "", "user:shop": "user 192.0.2.1 user:shop"} {
+		id := f.tokenSession(auth.Claims{
+			Principal: principal, Permissions: f.permissions("stream.publish:stream:t/default/orders"),
+		})
+		if got := f.authorFrom(id); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
 func TestAuthorWhoseTokenListsThePermissionPausesAtADenialOrRevocation(t *testing.T) {
 	f := newAuthorFixture(t, metadata.MetadataV4)
 	f.revoke("p:job", time.Now().Add(-time.Hour))
