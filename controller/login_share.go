@@ -56,8 +56,7 @@ func (s *state) loginLimits(m *metadata.Image, tenant string) map[metadata.Measu
 	limits, u := map[metadata.Measure]int64{}, usage{cluster: m.Footprint(), tenant: m.FootprintOf(tenant, "")}
 	for _, l := range sharedLimits {
 		l.capacity = s.capacityOf(l)
-		isCharged := l.measure == metadata.MemoryBytes || l.measure == metadata.RuleBytes
-		if isCharged && l.capacity > 0 {
+		if l.capacity > 0 {
 			share, _ := l.shares(&u)
 			limits[l.measure] = max(share/loginShare, minLoginShareBytes)
 		}

@@ -113,6 +113,18 @@ func TestOneSignInReducesLoginsThatExceedTheirShareEvenly(t *testing.T) {
 	}
 }
 
+func TestOneSignInCanEndAllLoginsOfSeveralSubjects(t *testing.T) {
+	f := newSignIns(t, nil)
+	var jobs []*metadata.Login
+	for i := range 100 {
+		jobs = append(jobs, f.signIn("a", fmt.Sprintf("job%03d", i)))
+	}
+	f.s.memory = budget.New(1 << 20)
+	f.signIn("a", "ann")
+	f.expectKept(false, jobs[:50]...)
+	f.expectKept(true, jobs[60:]...)
+}
+
 func TestOperatorKeepsBothLoginsInAFullCluster(t *testing.T) {
 	f := newSignIns(t, nil)
 	for range 100 {

@@ -46,6 +46,7 @@ func TestCopyStaysPausedAfterAPromotionUntilItIsSetAgain(t *testing.T) {
 	run(t, func(h *harness) {
 		h.setTwoAuthors()
 		h.deny("bob", true)
+		h.wantWarnings("bob may not write")
 		pages, _ := h.readPages(schedule.Checkpoint{})
 		h.becomeStandby()
 		h.deny("bob", false) // a user of that name here is someone else
