@@ -33,7 +33,8 @@ func (c Cluster) Schedules(ctx context.Context, tenant, user string) apitypes.Us
 	out := apitypes.UserSchedules{Names: []string{}}
 	var mu sync.Mutex // guards out
 	callEach(shards, func(id ids.ShardID) {
-		found, err := leader.Call(ctx, c.Client, shardMethod, id, request{Shard: id, Tenant: tenant, User: user, DryRun: true})
+		req := request{Shard: id, Tenant: tenant, User: user, DryRun: true}
+		found, err := leader.Call(ctx, c.Client, shardMethod, id, req)
 		mu.Lock()
 		defer mu.Unlock()
 		if err != nil {
