@@ -118,12 +118,15 @@ func (c *call) messageOf(queue string, j *service.Job, req *receiveRequest) mess
 	m.MD5OfBody, m.MD5OfMessageAttributes = md5Of([]byte(m.Body)), md5OfAttributes(m.MessageAttributes)
 	if wanted := slices.Concat(req.AttributeNames, req.MessageSystemAttributeNames); len(wanted) > 0 {
 		m.Attributes = c.systemAttributes(queue, j, m.MessageID, headers)
-		if !slices.Contains(wanted, all) {
+		if !slices.ContainsFunc(wanted, isAll) {
 			maps.DeleteFunc(m.Attributes, func(name, _ string) bool { return !slices.Contains(wanted, name) })
 		}
 	}
 	return m
 }
+
+// isAll ignores case, because Celery asks for every attribute as "ALL".
+func isAll(name string) bool { return strings.EqualFold(name, all) }
 
 // attributesOf returns the headers that are valid attributes, and whose names match one of patterns.
 func attributesOf(headers map[string][]byte, patterns []string) map[string]attribute {
@@ -138,7 +141,7 @@ func attributesOf(headers map[string][]byte, patterns []string) map[string]attri
 	for name, value := range headers {
 		matches := func(pattern string) bool {
 			prefix, isPrefix := strings.CutSuffix(pattern, ".*")
-			return pattern == all || pattern == "*" || pattern == name || isPrefix && strings.HasPrefix(name, prefix)
+			return isAll(pattern) || pattern == "*" || pattern == name || isPrefix && strings.HasPrefix(name, prefix)
 		}
 		if len(value) == 0 || !isAttributeName(name) || !slices.ContainsFunc(patterns, matches) {
 			continue

@@ -41,7 +41,7 @@ func (m *newMessage) size() int {
 	return n
 }
 
-// check returns an error unless q accepts m.
+// check returns an error unless q accepts m, which must have its required IDs.
 func (m *newMessage) check(q *metadata.SQSQueue) error {
 	switch limit := q.Number(metadata.SQSMaxMessageBytes); {
 	case m.MessageBody == "":
@@ -63,15 +63,22 @@ func (m *newMessage) checkOrder(q *metadata.SQSQueue) error {
 	switch fifo := q.FIFO(); {
 	case !fifo && m.DeduplicationID != "":
 		return invalidf("only a FIFO queue takes a MessageDeduplicationId")
-	case !fifo:
+	case fifo && m.DelaySeconds != nil && *m.DelaySeconds > 0:
+		return metadata.ErrDelayedFIFO
+	}
+	return nil
+}
+
+// checkRequiredIDs returns an error if m lacks an ID that q requires. As in SQS, that fails its whole batch.
+func (m *newMessage) checkRequiredIDs(q *metadata.SQSQueue) error {
+	switch {
+	case !q.FIFO():
 		return nil
 	case m.GroupID == "":
 		return missing("MessageGroupId")
 	case m.DeduplicationID == "" && q.Attribute(metadata.SQSContentDeduplication) != "true":
 		return invalidf("The queue should either have ContentBasedDeduplication enabled or MessageDeduplicationId " +
 			"provided explicitly")
-	case m.DelaySeconds != nil && *m.DelaySeconds > 0:
-		return metadata.ErrDelayedFIFO
 	}
 	return nil
 }
@@ -169,6 +176,11 @@ func (c *call) send(queue string, messages []newMessage) (jobs []*service.NewJob
 	err := c.queues().Use(auth.PublishToQueue, queue, func(q *metadata.SQSQueue, x *service.Session) error {
 		if err := c.chargeQuota(metadata.ProducerByteRate, 0); err != nil {
 			return err
+		}
+		for i := range messages {
+			if err := messages[i].checkRequiredIDs(q); err != nil {
+				return err
+			}
 		}
 		jobs = make([]*service.NewJob, len(messages))
 		var valid []*service.NewJob

@@ -112,7 +112,7 @@ func (c *call) update(queue string, ackType int8, entries []receiptEntry) ([]err
 func (c *call) outcomeOf(ackType int8, err error) error {
 	switch {
 	case service.IsForeignReceipt(err):
-		return newError(receiptHandleIsInvalid, "%s", errcode.ClientMessage(err))
+		return newError(receiptHandleIsInvalid, "the ReceiptHandle is not that of a message from this queue")
 	case errcode.Of(err) != errcode.StaleClaim:
 		return err
 	case ackType == service.AckRenew:
