@@ -79,6 +79,7 @@ var benchmarks = []benchmark{
 	{"cache", (*bench).keyValueCache, false},
 	{"http", (*bench).httpAPI, false},
 	{"jobs", (*bench).jobLayouts, false},
+	{"sqs", (*bench).sqsJobs, false},
 	{"ids", (*bench).recordIDs, false},
 	{"schedules", (*bench).schedules, false},
 	{"http-json", (*bench).jsonOverHTTP, false},

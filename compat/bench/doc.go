@@ -1,4 +1,4 @@
-// Command bench compares Felix with Apache Kafka, NATS and Redis on one machine. See
+// Command bench compares Felix with Apache Kafka, NATS, Redis and ElasticMQ on one machine. See
 // docs/benchmarks/method.md.
 //
 //	bench [flags]                   run scenarios, store their results and update the documentation

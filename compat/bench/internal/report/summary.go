@@ -59,6 +59,8 @@ var otherHeadlines = []headline{
 	{"Cache reads over HTTP", "http/cache-read-floor", ""},
 	{"Single records over HTTP", "http/produce", ""},
 	{"Jobs over HTTP", "http/job", ""},
+	{"Single, batched and FIFO jobs over SQS", "sqs", "elasticmq"},
+	{"Single, batched and FIFO jobs over SQS", "sqs", ""},
 	{"Single jobs from batches of 10,000", "jobs/batch-size", ""},
 	{"Jobs on 256 partitions", "jobs/partitions", ""},
 	{"Writes of JSON by a schema, 36 values", "http-json/write", ""},
@@ -85,7 +87,7 @@ var otherHeadlines = []headline{
 var products = map[string]string{
 	"kafka": "Kafka", "nats": "NATS without TLS", "nats-tls": "NATS with TLS", "jetstream": "JetStream",
 	"redis": "Redis without TLS", "redis-tls": "Redis with TLS", "redis-tls-pipelined": "pipelined Redis with TLS",
-	"kafka-tuned": "Kafka with 1 ms retries",
+	"kafka-tuned": "Kafka with 1 ms retries", "elasticmq": "ElasticMQ in memory",
 }
 
 func (r Results) summary(images []string) string {
@@ -192,8 +194,8 @@ func (h headline) includes(peer string) bool {
 
 // references holds the display names of the peers that are not other systems.
 var references = map[string]string{
-	"felix, native": "the native protocol",
-	"felix, alone":  "the tenant alone", "felix, leader": "the leader",
+	"felix, native": "the native protocol", "felix, HTTP": "the HTTP API",
+	"felix, alone": "the tenant alone", "felix, leader": "the leader",
 	"felix, empty": "a cache with one key", "felix, 8 GB": "the restart with 8 GB",
 	"felix, untiered": "an untiered topic", "felix, HTTP download": "a plain download",
 	"felix, single publishes": "pipelined single publishes", "felix, single records": "writes of single records",

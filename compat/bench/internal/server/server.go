@@ -32,6 +32,8 @@ const (
 	NATSTLS  Kind = "nats-tls"
 	Redis    Kind = "redis"
 	RedisTLS Kind = "redis-tls"
+
+	ElasticMQ Kind = "elasticmq" // the baseline for the SQS API
 )
 
 // The SASL/PLAIN credentials for the Kafka listener with TLS. The user is also Felix's tenant.
@@ -72,7 +74,7 @@ type Server struct {
 	Metrics string // metrics and profiles of Felix, profiles of the floor; empty for the others
 	Native  string // native protocol address, if enabled
 	API     string // Felix's REST API address, if enabled
-	HTTP    string // Felix's HTTP API
+	HTTP    string // Felix's HTTP API, or the SQS API of ElasticMQ
 	Schemas string // Felix's schema registry
 	DataDir string
 	// StartupTime is the time from launch to the first successful readiness probe.
@@ -124,6 +126,8 @@ func (in *Installation) Launch(ctx context.Context, cfg Config) (*Server, error)
 		argv, err = in.natsArgs(ctx, cfg, s)
 	case Redis, RedisTLS:
 		argv = in.redisArgs(cfg, ports[0])
+	case ElasticMQ:
+		argv = in.elasticMQArgs(s)
 	default:
 		err = fmt.Errorf("unknown server %q", cfg.Kind)
 	}
@@ -189,6 +193,9 @@ func (s *Server) WaitReady(ctx context.Context) error {
 func (s *Server) probe(ctx context.Context) error {
 	if slices.Contains([]Kind{NATS, NATSTLS, Redis, RedisTLS}, s.Kind) {
 		return s.probeBaseline(ctx)
+	}
+	if s.Kind == ElasticMQ {
+		return s.probeElasticMQ(ctx)
 	}
 	c, err := rawkafka.Dial(s.Addr, time.Second)
 	if err != nil {
