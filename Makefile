@@ -125,10 +125,11 @@ endif
 CLIENT_TESTS = ContainerWithSASL.*|JavaFindsTopicsByPatternAndID|CodecMatrix|IdempotentProducer|GroupOfMixedClients|Transactions|Failover|Cluster(Routing|Failover)|ClientFollows.*
 
 .PHONY: test-clients
-test-clients: build ## Run the main tests of real Kafka and native clients against three nodes.
+test-clients: build ## Run the main tests of real Kafka and native clients against three nodes, and boto3 and Celery.
 	compat/install.sh clients
 	PEER=felix PEER_NODES=3 $(GO) -C compat test -vet=off -count=1 -p 1 -run '^Test($(CLIENT_TESTS))$$' \
 	  ./clients ./raw ./native
+	$(GO) -C compat test -vet=off -count=1 -short ./sqs
 
 .PHONY: test-alloc
 test-alloc: ## Run the allocation tests without the race detector.
@@ -231,7 +232,7 @@ fuzz: ## Run every fuzz target in turn for FUZZTIME each: make fuzz FUZZTIME=10m
 compat: build ## Run real clients and applications against a server: make compat PEER=felix|kafka|host:port.
 	compat/install.sh
 	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./raw/... ./clients/...
-	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -p 1 -run '$(RUN)' ./streams/... ./connect/... ./native/... ./goclient/... ./queues/... ./schemas/... ./http/... ./exhaustion/... ./production/... ./zones/... ./tour/... ./deploy/... ./backup/... ./tiered/... ./mirror/... ./console/...
+	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -p 1 -run '$(RUN)' ./streams/... ./connect/... ./native/... ./goclient/... ./queues/... ./schemas/... ./http/... ./sqs/... ./exhaustion/... ./production/... ./zones/... ./tour/... ./deploy/... ./backup/... ./tiered/... ./mirror/... ./console/...
 	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -parallel 8 -run '$(RUN)' ./slowlink/...
 	cd compat && $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./postgres/...
 

@@ -93,6 +93,7 @@ build_go sarama
 build_go kafkago
 install_venv .cache/venv clients/python/requirements.txt
 install_venv .cache/native native/python/requirements.txt # the upstream client of the native protocol
+install_venv .cache/celery sqs/python/requirements.txt
 install_node clients/node
 build_java bin/java clients/java
 [ "${1:-}" != clients ] || exit 0
@@ -175,6 +176,19 @@ apt curl curl
 apt nginx-light /usr/sbin/nginx
 install_node http/node
 install_venv .cache/schemathesis http/requirements.txt
+
+# --- sqs: sqs-consumer, Spring Cloud AWS, moto's tests and ElasticMQ ---
+install_node sqs/node
+install_jars .cache/spring sqs/spring/pom.xml
+install_jars .cache/elasticmq sqs/elasticmq.pom.xml
+install_venv .cache/moto sqs/python/moto.txt
+moto=.cache/moto/source
+if [ ! -e "$moto/tests/test_sqs/test_sqs.py" ]; then # only the source distribution has the tests
+  .cache/moto/bin/pip download -q --disable-pip-version-check --no-deps --no-binary moto --require-hashes -d "$moto" \
+    -r <(grep -A2 '^moto==' sqs/python/moto.txt)
+  tar -xzf "$moto"/moto-*.tar.gz -C "$moto" --strip-components=1 --wildcards --no-wildcards-match-slash \
+    '*/tests/__init__.py' '*/tests/test_sqs'
+fi
 
 # --- the Flink campaign: installed only by "install.sh flink" ---
 if [ "${1:-}" = flink ]; then
