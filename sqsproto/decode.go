@@ -176,7 +176,7 @@ type failedEntry struct {
 func resultOf[E interface{ id() string }, Success any](
 	c *call, entries []E, errs []error, success func(i int) Success,
 ) (any, error) {
-	var res batchResult[Success]
+	res := batchResult[Success]{Successful: make([]Success, 0, len(errs))}
 	allTransient := true
 	for i, err := range errs {
 		if err == nil {

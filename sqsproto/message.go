@@ -9,6 +9,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -72,6 +73,12 @@ func (a *attribute) check(name string) error {
 
 // isText reports whether text has only the characters that SQS allows, which are those of XML 1.0.
 func isText(text string) bool {
+	// Most bodies are printable ASCII, which needs no decoding.
+	plain := 0
+	for plain < len(text) && ' ' <= text[plain] && text[plain] < utf8.RuneSelf {
+		plain++
+	}
+	text = text[plain:]
 	return utf8.ValidString(text) && !strings.ContainsFunc(text, func(r rune) bool {
 		return r < ' ' && r != '\t' && r != '\n' && r != '\r' || r == 0xFFFE || r == 0xFFFF
 	})
@@ -124,9 +131,19 @@ func md5OfAttributes(attributes map[string]attribute) string {
 
 // messageID returns a UUID of version 8 (RFC 9562). It depends only on what a mirror preserves.
 func messageID(topic string, partition int32, offset ids.Offset, timestampMs int64) string {
-	id := sha256.Sum256(fmt.Appendf(nil, "%s %d %d %d", topic, partition, offset, timestampMs))
+	// This runs twice for each message, so it avoids package fmt.
+	var buffer [128]byte
+	text := append(buffer[:0], topic...)
+	for _, n := range [...]int64{int64(partition), int64(offset), timestampMs} {
+		text = strconv.AppendInt(append(text, ' '), n, 10)
+	}
+	id := sha256.Sum256(text)
 	id[6], id[8] = id[6]&0x0f|0x80, id[8]&0x3f|0x80
-	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:16])
+	text = hex.AppendEncode(buffer[:0], id[:4])
+	for _, part := range [...][]byte{id[4:6], id[6:8], id[8:10], id[10:16]} {
+		text = hex.AppendEncode(append(text, '-'), part)
+	}
+	return string(text)
 }
 
 func sequenceNumber(offset ids.Offset) string { return fmt.Sprintf("%020d", offset) }

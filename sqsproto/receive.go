@@ -77,7 +77,7 @@ func receiveMessage(c *call, req *receiveRequest) (any, error) {
 		claimed, err = x.Claim(claim, c.s.opts.Waits, min(time.Duration(seconds)*time.Second, maxWait))
 		return err
 	})
-	var res receiveResponse
+	res := receiveResponse{Messages: make([]message, 0, len(claimed.Jobs))}
 	bytes := 0
 	for i := range claimed.Jobs {
 		res.Messages = append(res.Messages, c.messageOf(name, &claimed.Jobs[i], req))
