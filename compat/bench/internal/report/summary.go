@@ -115,7 +115,7 @@ func (r Results) summary(images []string) string {
 		"‡ The hypervisor withheld more than %d%% of the CPU time (steal time), which distorts latencies most.\n",
 		MaxStealPercent)
 	if len(missing) > 0 {
-		fmt.Fprintf(&b, "\nNot measured yet: %s.\n", strings.Join(missing, "; "))
+		fmt.Fprintf(&b, "\nNot measured yet: %s.\n", strings.Join(slices.Compact(missing), "; "))
 	}
 	fmt.Fprintf(&b, "\n%s\n\n## Where Felix loses\n\n%s", strings.Join(images, "\n"), r.losses())
 	return b.String()
