@@ -9,7 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-	"unicode"
 
 	"github.com/dlclark/regexp2/v2"
 
@@ -31,8 +30,9 @@ var errPatternTooSlow = errors.New("takes too long to match: simplify the patter
 // pattern is a regular expression of ECMA-262, as JSON Schema specifies. It compiles on first use, because a short
 // expression can need megabytes.
 //
-// Package regexp matches in linear time, so it is used wherever its result is that of ECMA-262. A backtracking engine
-// does the rest, such as lookaheads and backreferences.
+// Package regexp matches in linear time, so it is used wherever it can express the pattern. A backtracking engine does
+// the rest, such as lookaheads and backreferences. The text has no part in that choice, or else any writer could make
+// an ordinary pattern take exponential time.
 type pattern struct {
 	source       string
 	linear       func() *regexp.Regexp // nil if the package would reject or misread source
@@ -46,7 +46,7 @@ func newPattern(source string) *pattern {
 			if strings.Contains(source, "[]") || strings.Contains(source, "[^]") {
 				return nil // for package regexp, that bracket does not end the class
 			}
-			re, _ := regexp.Compile(source)
+			re, _ := regexp.Compile(linearSource(source))
 			return re
 		}),
 		backtracking: sync.OnceValues(func() (*regexp2.Regexp, error) { return compileBacktracking(source) }),
@@ -69,9 +69,42 @@ func compileBacktracking(source string) (re *regexp2.Regexp, err error) {
 	return nil, err
 }
 
-// dividesDialects reports whether \s or the dot treats r differently in ECMA-262 and in package regexp.
-func dividesDialects(r rune) bool {
-	return r == '\r' || r == '\v' || r == '\ufeff' || r > unicode.MaxASCII && unicode.Is(unicode.Z, r)
+// The members of the classes that differ between ECMA-262 and package regexp. Each ends with a range, so that a hyphen
+// after it stays a character.
+const (
+	ecmaSpaces    = "\t-\r \u00a0\u1680\u2028\u2029\u202f\u205f\u3000\ufeff\u2000-\u200a"
+	ecmaNonSpaces = "\x00-\x08\x0e-\x1f!-\u009f\u00a1-\u167f\u1681-\u1fff\u200b-\u2027\u202a-\u202e\u2030-\u205e" +
+		"\u2060-\u2fff\u3001-\ufefe\uff00-\U0010ffff"
+	ecmaLineEnds = "\n\r\u2028-\u2029"
+)
+
+var (
+	// patternElement matches an escape, a class or a dot. The closing bracket is optional, as in stringOrNonFinite.
+	patternElement = regexp.MustCompile(`(?s)\\.|\[(?:\\.|[^\]\\])*\]?|\.`)
+	// foreignSyntax matches flags, quoted text and POSIX classes, which ECMA-262 lacks.
+	foreignSyntax = regexp.MustCompile(`\(\?[imsU-]|\\Q|\[:\^?[a-z]+:\]`)
+	// spacesInClass skips an escaped backslash, which starts no escape.
+	spacesInClass = strings.NewReplacer(`\\`, `\\`, `\s`, ecmaSpaces, `\S`, ecmaNonSpaces)
+)
+
+// linearSource spells out \s, \S and the dot, so that package regexp reads them as ECMA-262 does. An expression that
+// was written for another dialect keeps the package's meaning.
+func linearSource(source string) string {
+	if foreignSyntax.MatchString(source) {
+		return source
+	}
+	return patternElement.ReplaceAllStringFunc(source, func(element string) string {
+		switch element {
+		case `.`:
+			return "[^" + ecmaLineEnds + "]"
+		case `\s`:
+			return "[" + ecmaSpaces + "]"
+		case `\S`:
+			return "[^" + ecmaSpaces + "]"
+		default:
+			return spacesInClass.Replace(element)
+		}
+	})
 }
 
 // matchClock adds up the time of the backtracking engine.
@@ -79,7 +112,7 @@ type matchClock struct{ spent time.Duration }
 
 // match reports whether text contains a match. It fails if that cannot be decided.
 func (p *pattern) match(text string, clock *matchClock) (bool, error) {
-	if re := p.linear(); re != nil && !strings.ContainsFunc(text, dividesDialects) {
+	if re := p.linear(); re != nil {
 		return re.MatchString(text), nil
 	}
 	start := time.Now()
@@ -168,6 +201,10 @@ var ignoresCase = regexp.MustCompile(`\(\?[a-zA-Z]*i`)
 // measurePattern spends the steps to compile an expression, and returns its number of nodes, which is at least 1. It
 // parses the expression only if spend allows that.
 func measurePattern(source string, spend func(steps int) bool) (nodes int) {
+	if !spend(len(source)) { // linearSource can make it thirty times as long
+		return 1
+	}
+	source = linearSource(source)
 	width := len(source) + unicodeClassWidth*(strings.Count(source, `\p`)+strings.Count(source, `\P`))
 	if ignoresCase.MatchString(source) {
 		spend(caseFoldSteps * patterns.CountWideRanges(source))

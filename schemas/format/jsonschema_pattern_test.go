@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/dlclark/regexp2/v2"
+
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -34,10 +36,17 @@ func TestPatternsFollowECMA262(t *testing.T) {
 		{`^\s$`, "\v", "a"},
 		{`^.+$`, "a\u00a0", "a\rb"},
 		{`^[^]*[a]$`, "\na", "b"},
+		{`^[\s-a]+$`, "\u3000-a\ufeff", "b"},
+		{`^[^\S-a]+$`, "\u2009\v", "-"},
+		{`^[.]\.\\.$`, `..\a`, `a.\a`},
+		{`^\\s\[.\]$`, `\s[a]`, "\\s[\u2028]"},
 		// These are not valid with the Unicode flag of ECMA-262.
 		{`^(?!\_)[\p{L}\_]+$`, "é_", "p{L}"},
 		{`(?i)^(?!b)[a-z]$`, "A", "B"},
 		{`^[[:alpha:]]\r$`, "a\r", "1\r"},
+		{`^[[:alpha:].]$`, ".", "1"},
+		{`(?s)^a.$`, "a\r", "b\r"},
+		{`^\Q.\E$`, ".", "a"},
 	} {
 		pattern, matching, other := jsonString(c.pattern), jsonString(c.matching), jsonString(c.other)
 		s := mustParse(t, JSON, `{"pattern":`+pattern+`}`)
@@ -46,6 +55,24 @@ func TestPatternsFollowECMA262(t *testing.T) {
 		names := mustParse(t, JSON, `{"patternProperties":{`+pattern+`:{}},"additionalProperties":false}`)
 		expectValidation(t, names, `{`+matching+`:1}`, "")
 		expectValidation(t, names, `{`+other+`:1}`, "not allowed")
+	}
+}
+
+func TestLineBreaksAndSpacesCauseNoBacktracking(t *testing.T) {
+	s, word := mustParse(t, JSON, `{"pattern":"^(\\w+\\s?)*$|^.+[.]$"}`), strings.Repeat("a", 100)
+	expectValidation(t, s, jsonString(word+"\u00a0b."), "")
+	expectValidation(t, s, jsonString(word+"\rb."), "does not match pattern")
+}
+
+func TestLinearEngineAgreesOnEveryCharacter(t *testing.T) {
+	for _, source := range []string{`.`, `\s`, `\S`, `[\s]`, `[\S]`, `[^\s]`, `[^\S]`} {
+		p := newPattern(source)
+		want := regexp2.MustCompile(source, regexp2.ECMAScript|regexp2.Unicode)
+		for r := range rune(0x10010) {
+			if matches, _ := want.MatchString(string(r)); p.linear().MatchString(string(r)) != matches {
+				t.Errorf("%s for %U: want %t", source, r, matches)
+			}
+		}
 	}
 }
 
