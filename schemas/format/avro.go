@@ -67,6 +67,11 @@ func (t *avroType) isBigDecimal() bool {
 	return t.kind == "bytes" && t.attributes["logicalType"] == "big-decimal"
 }
 
+// isOptional reports whether t is a union of null and one other type.
+func (t *avroType) isOptional() bool {
+	return len(t.branches) == 2 && (t.branches[0].kind == "null" || t.branches[1].kind == "null")
+}
+
 // isNumberInBytes reports whether t is a decimal of either kind.
 func (t *avroType) isNumberInBytes() bool { return t.isDecimal() || t.isBigDecimal() }
 

@@ -148,10 +148,16 @@ func (e *avroEncoder) byFieldName(t *avroType, object map[string]any) (map[strin
 		}
 		_, missing = t.countFields(object)
 	}
-	if missing != nil {
+	switch {
+	case missing == nil:
+		return object, nil
+	case missing.typ.isOptional():
+		// The field may have been forgotten, so only a default stands for it.
+		return nil, misfitf("lacks the field %q of %s, which has no default: write null, or give the field a default",
+			missing.name, t.name)
+	default:
 		return nil, misfitf("lacks the field %q of %s, which has no default", missing.name, t.name)
 	}
-	return object, nil
 }
 
 // countFields returns the number of t's fields in object, and the first absent one without a default.

@@ -135,6 +135,14 @@ func TestAvroFieldIsSetOnlyOnce(t *testing.T) {
 	}
 }
 
+func TestAbsentAvroFieldIsNullOnlyByItsDefault(t *testing.T) {
+	const field = `{"name":"a","type":["null","string"]`
+	expectStored(t, mustParse(t, Avro, record(field+`,"default":null}`)), `{}`, `{"a":null}`)
+	s := mustParse(t, Avro, record(field+`}`))
+	expectStored(t, s, `{"a":null}`, `{"a":null}`)
+	expectStored(t, s, `{}`, "write null, or give the field a default")
+}
+
 func TestAvroBytesOfAWholeRecordHaveNoLength(t *testing.T) {
 	s := mustParse(t, Avro, `"bytes"`)
 	payload, err := s.Encode([]byte(`"tea"`), "")

@@ -158,9 +158,8 @@ func (d *avroDecoder) union(t *avroType, depth int) {
 	if !d.require(i >= 0 && i < int64(len(t.branches))) {
 		return
 	}
-	isNull := func(b *avroType) bool { return b.kind == "null" }
-	branch, optional := t.branches[i], len(t.branches) == 2 && slices.ContainsFunc(t.branches, isNull)
-	if optional || isNull(branch) {
+	branch := t.branches[i]
+	if t.isOptional() || branch.kind == "null" {
 		start := len(d.out)
 		d.value(branch, depth+1)
 		if d.looksTagged(branch, d.out[start:]) {
