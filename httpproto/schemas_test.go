@@ -68,6 +68,7 @@ func TestEncodedValueIsChargedWithItsDefaults(t *testing.T) {
 }
 
 func TestValuesAreNotDecodedWithoutMemory(t *testing.T) {
+	const memoryWait = 10 * time.Second // as in package httpserver
 	synctest.Test(t, func(t *testing.T) {
 		c, op := newExpandingCall(t, "[{}]")
 		var r newRecord
