@@ -40,6 +40,9 @@ func (s *state) changeSQSQueue(b *metadata.Builder, c *metadata.ChangeSQSQueue) 
 
 // sqsTopic returns the topic of c, after checking that the action fits it. It creates that of a CreateSQSQueue.
 func (s *state) sqsTopic(b *metadata.Builder, c *metadata.ChangeSQSQueue) (*metadata.Topic, error) {
+	if metadata.IsReservedTopic(c.Topic.Namespace, c.Topic.Name) {
+		return nil, errcode.New(errcode.InvalidTopic, "the name is reserved for a topic of the cluster: choose another")
+	}
 	if c.Action == metadata.CreateSQSQueue {
 		item := s.createTopics(b, []metadata.NewTopic{c.Topic})[0]
 		return item.Topic, item.Err
@@ -71,6 +74,9 @@ func checkAdoption(t *metadata.Topic) error {
 	switch deduplicates := len(t.Partitions) == 1 && t.Config.IDWindowMs == metadata.SQSDeduplicationMs; {
 	case !t.Durable || t.Internal:
 		return errcode.Newf(errcode.InvalidRequest, "topic %s exists, but is not durable: choose another name", name)
+	case metadata.IsFIFO(name) && t.Config.CleanupCompact:
+		return errcode.Newf(errcode.InvalidRequest,
+			"topic %s exists, but is compacted, which would drop all but the last message of each group", name)
 	case metadata.IsFIFO(name) && !deduplicates:
 		return errcode.Newf(errcode.InvalidRequest, "topic %s exists, but a FIFO queue needs one partition and %s=%d",
 			name, kafkaconfig.IDWindowMs, metadata.SQSDeduplicationMs)

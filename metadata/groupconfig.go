@@ -45,9 +45,6 @@ func (c *GroupConfig) compareKey(o *GroupConfig) int {
 func (c *GroupConfig) change(ch kafkaconfig.ConfigChange) error {
 	s := c.setting(ch.Name)
 	switch {
-	case ch == EndSQS:
-		delete(c.Values, SQSKey)
-		return nil
 	case ch.Op == kafkaconfig.ConfigDelete:
 		delete(c.Values, s.Name) // does nothing unless ch names a setting
 		return nil

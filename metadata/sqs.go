@@ -85,9 +85,6 @@ type SQSQueue struct {
 // IsSQS reports whether c holds the settings of an SQS queue.
 func (c *GroupConfig) IsSQS() bool { return c.Values[SQSKey] != "" }
 
-// EndSQS is the change of a queue's settings after which it is no longer an SQS queue.
-var EndSQS = kafkaconfig.ConfigChange{Name: SQSKey, Op: kafkaconfig.ConfigDelete}
-
 // parseSQSKey accepts the value of SQSKey from a mirror's source. Its attributes are validated when they are read.
 func parseSQSKey(value string) (string, error) {
 	const maxBytes = 1024 // three times what all attributes take
@@ -203,18 +200,23 @@ func SQSTopicConfigs(name string) map[string]string {
 	return configs
 }
 
-// newSQSSettings returns the settings of a new queue. They are stored, because a node's defaults are not those of SQS.
-func newSQSSettings(fifo bool) []kafkaconfig.ConfigChange {
-	order := OrderNone
+// newSQSSettings returns the settings that a new queue gets, because a node's defaults are not those of SQS. It leaves
+// out those that someone has chosen in existing.
+func newSQSSettings(existing *GroupConfig, fifo bool) (changes []kafkaconfig.ConfigChange) {
+	for _, s := range [][2]string{
+		{QueueVisibilityMs, "30000"},
+		{QueueOrder, OrderNone},
+		{QueueMaxAttempts, queuetypes.Unlimited},
+		{QueueMaxInFlight, "120000"},
+	} {
+		if existing.Values[s[0]] == "" {
+			changes = append(changes, kafkaconfig.ConfigChange{Name: s[0], Op: kafkaconfig.ConfigSet, Value: s[1]})
+		}
+	}
 	if fifo {
-		order = OrderKey
+		changes = append(changes, kafkaconfig.ConfigChange{Name: QueueOrder, Op: kafkaconfig.ConfigSet, Value: OrderKey})
 	}
-	return []kafkaconfig.ConfigChange{
-		{Name: QueueVisibilityMs, Op: kafkaconfig.ConfigSet, Value: "30000"},
-		{Name: QueueOrder, Op: kafkaconfig.ConfigSet, Value: order},
-		{Name: QueueMaxAttempts, Op: kafkaconfig.ConfigSet, Value: queuetypes.Unlimited},
-		{Name: QueueMaxInFlight, Op: kafkaconfig.ConfigSet, Value: "120000"},
-	}
+	return changes
 }
 
 // Resolve validates c, and returns the settings that the queue on t has afterwards. It is not for DeleteSQSQueue.
@@ -227,7 +229,7 @@ func (c ChangeSQSQueue) Resolve(m *Image, t *Topic, nowMs int64) (*GroupConfig, 
 	if existing := SQSQueueOf(m, t); existing != nil {
 		attributes = maps.Clone(existing.attributes)
 	} else {
-		set.Changes, set.Replace = slices.Concat(newSQSSettings(fifo), c.Settings), true
+		set.Changes = slices.Concat(newSQSSettings(QueueConfig(m, t, SQSGroup), fifo), c.Settings)
 	}
 	if c.Action == CreateSQSQueue {
 		attributes.Set(sqsOwnsTopic, "true")

@@ -327,17 +327,39 @@ func (l Remote) Publish(ctx context.Context, c Copy) error {
 
 // ServeCopies lets every node call Publish for the shards that this node leads. write must wait for the commit.
 func (l Remote) ServeCopies(
-	write func(ctx context.Context, t *metadata.Topic, partition int32, batch []byte) error,
+	s *Service, write func(ctx context.Context, t *metadata.Topic, partition int32, batch []byte) error,
 ) (stop func()) {
 	return publishMethod.Handle(l.RPC, func(ctx context.Context, from ids.NodeID, c Copy) (none struct{}, _ error) {
-		target, err := authorizeCopy(l.Image(), from, &c)
+		image := l.Image()
+		target, err := authorizeCopy(image, from, &c)
 		if err != nil {
 			return none, err
 		}
 		ctx, cancel := context.WithTimeout(ctx, remoteTimeout)
 		defer cancel()
+		if err := s.checkReceiver(ctx, image, &c); err != nil {
+			return none, err
+		}
 		return none, write(ctx, target, c.Target.Partition, c.Batch)
 	})
+}
+
+var errReceiverDeleted = errcode.New(errcode.InvalidRequest, "its SQS queue was deleted: create that again")
+
+// checkReceiver rejects the dead letters of an SQS queue while the SQS queue on their target is deleted. Their source
+// discards them, and the target would skip them when it is created again.
+func (s *Service) checkReceiver(ctx context.Context, image *metadata.Image, c *Copy) error {
+	if !metadata.QueueConfig(image, image.TopicByID(c.Source.Topic), c.Group).IsSQS() {
+		return nil
+	}
+	q, err := s.Queue(c.Target, c.Group)
+	if err == nil {
+		err = q.CheckNotDeleted(ctx)
+	}
+	if errors.Is(err, ErrDeleted) {
+		return errReceiverDeleted
+	}
+	return err
 }
 
 // authorizeCopy returns the topic to write to. There is no client's credential, so a node may write only to the

@@ -261,7 +261,8 @@ func (n *Node) serveCalls(ctx context.Context) {
 	n.tasks.run(ctx, n.services.localQueues.Run)
 	n.tasks.run(ctx, n.services.queues.Run)
 	n.tasks.onStop(n.queueLister().Serve(n.services.localQueues, n.broker.Files().HasLog, n.broker.Term),
-		n.queueLister().ServeCopies(n.appendDeadLetters), n.services.groups.ServeSubscriptions(n.rpc),
+		n.queueLister().ServeCopies(n.services.localQueues, n.appendDeadLetters),
+		n.services.groups.ServeSubscriptions(n.rpc),
 		n.services.queues.Schedules().Serve(n.rpc))
 }
 

@@ -86,7 +86,7 @@ func TestEachSQSActionNeedsItsPermissionOnABrokerOnlyNode(t *testing.T) {
 					strings.Contains("publisher worker manager", role) {
 					t.Errorf("the %s lists %s", role, listed)
 				}
-				user.Expect(403, "#AccessDenied", "GetQueueUrl", "", `"QueueName":"missing"`)
+				user.Expect(403, "the stream missing/fifo", "GetQueueUrl", "", `"QueueName":"missing.fifo"`)
 			}
 			root.Expect(200, "", "PurgeQueue", queue, "")
 			root.Expect(200, "", "SendMessage", queue, `"MessageBody":"kept"`)
@@ -171,5 +171,6 @@ func TestWaitingSQSWorkerGetsNoMessageAfterItsRevocation(t *testing.T) {
 		c.controller.Abort()
 		root.Expect(200, "jobs", "GetQueueUrl", "", `"QueueName":"jobs"`)
 		unused.Expect(503, "#ServiceUnavailable", "GetQueueUrl", "", `"QueueName":"jobs"`)
+		root.Expect(503, "cannot reach a controller", "DeleteQueue", "jobs", "")
 	})
 }

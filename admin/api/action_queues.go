@@ -14,12 +14,10 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/logpos"
 	"github.com/felixlog/felix/internal/units"
 	"github.com/felixlog/felix/metadata"
-	"github.com/felixlog/felix/metadata/kafkaconfig"
 	"github.com/felixlog/felix/queue/queuetypes"
 )
 
@@ -226,14 +224,6 @@ func deleteQueue(c *call) (response, error) {
 	}
 	if err := c.apply(changes); err != nil {
 		return response{}, err
-	}
-	// A framework creates its queue again only if GetQueueUrl does not find it.
-	if metadata.QueueConfig(c.image, q.topic, q.group).IsSQS() {
-		if _, err := c.propose(metadata.SetGroupConfig{
-			Tenant: q.topic.Tenant, Topic: q.topic.ID, Group: q.group, Changes: []kafkaconfig.ConfigChange{metadata.EndSQS},
-		}); err != nil {
-			out.Warnings = append(out.Warnings, "SQS clients still list the queue: "+errcode.ClientMessage(err))
-		}
 	}
 	ctx, cancel := c.writeContext()
 	defer cancel()

@@ -30,7 +30,7 @@ const (
 
 // ErrBadSignature covers an unknown tenant, an unknown user, a revoked key pair and a wrong signature.
 var ErrBadSignature = errcode.New(errcode.AuthenticationFailed, "the signature does not match: check the key pair, "+
-	"which ends with the user's secret, and check that no proxy has rewritten the Host header")
+	"which is revoked with the user's secret, and check that no proxy has rewritten the Host header")
 
 func malformedSignature(reason string) error {
 	return errcode.New(errcode.AuthenticationFailed, "the signature is not valid: "+reason)

@@ -15,6 +15,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // maxLookups limits how often a request looks up a queue that others keep creating and deleting.
@@ -47,8 +48,12 @@ func (r SQS) authorize(a auth.QueueAction, name string) (*auth.Identity, error) 
 		return nil, err
 	}
 	namespace, stream := ids.ParseStreamName(name)
-	_, err = r.s.Check(id, SQSProtocol, a, namespace, stream, metadata.SQSGroup)
-	return id, err
+	if _, err := r.s.Check(id, SQSProtocol, a, namespace, stream, metadata.SQSGroup); err != nil {
+		// A dot in the name starts a namespace, which the user of an SQS client does not expect.
+		return nil, errcode.Newf(errcode.Of(err), "queue %s is the stream %s/%s: %s",
+			name, namespace, stream, errcode.ClientMessage(err))
+	}
+	return id, nil
 }
 
 // Allows reports whether the client may perform a on q. It writes no denial to the audit log.
@@ -76,7 +81,25 @@ func (r SQS) Find(a auth.QueueAction, name string) (*metadata.SQSQueue, error) {
 	if err != nil {
 		return nil, err
 	}
-	return r.findFresh(id, name)
+	q, err := r.findFresh(id, name)
+	if err == nil && r.deleted(q)[0] {
+		return nil, metadata.ErrNoSQSQueue
+	}
+	return q, err
+}
+
+// deleted reports for each queue whether its group is gone, as after a deletion through another protocol. A framework
+// creates a queue only if it does not find it. One whose leader does not respond counts as existing.
+func (r SQS) deleted(queues ...*metadata.SQSQueue) []bool {
+	gone := make([]bool, len(queues))
+	eachPartition(r.ctx, len(queues), func(ctx context.Context, i int32) error {
+		t := queues[i].Topic
+		info, err := r.s.opts.Cluster.describe(ctx, t.Shard(0), metadata.SQSGroup)
+		// A mirror may copy the settings before the group.
+		gone[i] = err == nil && (info.Retired || !hasQueue(&info) && !t.ReadOnly())
+		return err
+	})
+	return gone
 }
 
 func (r SQS) findFresh(id *auth.Identity, name string) (*metadata.SQSQueue, error) {
@@ -144,13 +167,19 @@ func (r SQS) List(prefix string) (names []string, _ error) {
 	if err != nil { // a framework would create the queues that the list lacks
 		return nil, err
 	}
+	var queues []*metadata.SQSQueue
 	for c := range m.GroupConfigs(id.Tenant) {
 		if !c.IsSQS() {
 			continue
 		}
 		name := m.TopicByID(c.Topic).FullName()
 		if q := lookup(m, id, name); q != nil && strings.HasPrefix(name, prefix) && r.Allows(auth.FindQueue, q) {
-			names = append(names, name)
+			queues = append(queues, q)
+		}
+	}
+	for i, gone := range r.deleted(queues...) {
+		if !gone {
+			names = append(names, queues[i].Topic.FullName())
 		}
 	}
 	slices.Sort(names)
@@ -170,7 +199,7 @@ func (r SQS) Create(name string, cmd metadata.ChangeSQSQueue) (existing *metadat
 		t := m.Topic(id.Tenant, namespace, stream)
 		switch existing = lookup(m, id, name); {
 		case existing != nil:
-			err = r.start(t)
+			existing, err = r.createAgain(m, existing, cmd)
 		case stale != nil:
 			return nil, stale
 		case t == nil:
@@ -190,13 +219,35 @@ func (r SQS) Create(name string, cmd metadata.ChangeSQSQueue) (existing *metadat
 	return nil, errContended
 }
 
-// start makes the queue on t keep the messages that are sent from now on.
-func (r SQS) start(t *metadata.Topic) error {
-	if t.ReadOnly() { // its mirror sets the position
-		return nil
+// createAgain is Create for a queue that m has. It returns q unless that was deleted through another protocol.
+func (r SQS) createAgain(
+	m *metadata.Image, q *metadata.SQSQueue, cmd metadata.ChangeSQSQueue,
+) (existing *metadata.SQSQueue, err error) {
+	t := q.Topic
+	if t.ReadOnly() { // its mirror sets the position and the attributes
+		return q, nil
 	}
-	return r.session(t).manage(start)
+	ctx, cancel := context.WithTimeout(r.ctx, partitionsTimeout)
+	defer cancel()
+	info, _ := r.s.opts.Cluster.describe(ctx, t.Shard(0), metadata.SQSGroup) // without a leader, start fails too
+	switch target := cmd.DeadLetterTopic(); {
+	case info.Retired:
+		q, err = nil, r.apply("CreateQueue", onTopic(cmd, metadata.ConfigureSQSQueue, t))
+	case target == q.Config.DeadLetterTopic() && metadata.DisabledDeadLetterTopic(m, t.Tenant, target) != nil:
+		// The dead-letter queue has been created again, and has lost its opt-in.
+		optIn := metadata.ChangeSQSQueue{Settings: []kafkaconfig.ConfigChange{
+			{Name: metadata.QueueDeadLetterTopic, Op: kafkaconfig.ConfigSet, Value: target},
+		}}
+		err = r.apply("CreateQueue", onTopic(optIn, metadata.ConfigureSQSQueue, t))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return q, r.start(t)
 }
+
+// start makes the queue on t keep the messages that are sent from now on.
+func (r SQS) start(t *metadata.Topic) error { return r.session(t).manage(start) }
 
 func (r SQS) createTopic(name string, cmd metadata.ChangeSQSQueue) error {
 	cmd.Action, cmd.Topic = metadata.CreateSQSQueue, metadata.NewTopic{ReplicationFactor: -1}
@@ -249,14 +300,23 @@ func (r SQS) Delete(name string) error {
 		if err := r.check(cmd); err != nil {
 			return err
 		}
-		// A topic that is deleted needs the marker too. Its leader may learn of that late, and would meanwhile accept the
-		// messages for a new queue of this name. The controller rejects the deletion on a mirrored topic.
-		if !q.Topic.ReadOnly() {
-			if err := x.manage(retire); err != nil {
-				return err
-			}
+		// Without the controllers, the queue would be left with its messages deleted and its topic in place.
+		if _, err := r.s.opts.Router.FreshImage(); err != nil {
+			return err
 		}
-		return r.apply("DeleteQueue", cmd)
+		if q.Topic.ReadOnly() { // the controller rejects this, and names the remedy
+			return r.apply("DeleteQueue", cmd)
+		}
+		// A topic that is deleted needs the marker too. Its leader may learn of that late, and would meanwhile accept the
+		// messages for a new queue of this name.
+		err := x.manage(retire)
+		if err == nil {
+			err = r.apply("DeleteQueue", cmd)
+		}
+		if err != nil && !MayBeDeleted(err) {
+			return errcode.Newf(errcode.Unacknowledged, "repeat the deletion: %s", errcode.ClientMessage(err))
+		}
+		return err
 	})
 }
 

@@ -61,6 +61,7 @@ func TestRejectedCreationLeavesNoTopic(t *testing.T) {
 			{"q", redriveTo("dead.fifo", 1), "both be FIFO"},
 			{"q", redriveTo("dead.fifo", 0), "maxReceiveCount"},
 			{"a/q", ``, "InvalidParameterValue"},
+			{"__consumer_offsets", ``, "reserved"},
 		} {
 			if c.Expect(400, tt[2], "CreateQueue", "", creation(tt[0], tt[1])); c.hasTopic("q") || c.hasTopic("q.fifo") {
 				t.Fatalf("%v has created a topic", tt)
@@ -131,6 +132,9 @@ func TestFIFOQueueAdoptsOnlyATopicThatDeduplicates(t *testing.T) {
 			c.Client.Expect(200, `"exists":false`, "GET /topics/"+name+"/queues/sqs", "")
 		}
 		c.create("good.fifo", fifo)
+		window["cleanup.policy"] = new("compact")
+		c.createTopic("compacted.fifo", 1, window)
+		c.Expect(400, "is compacted", "CreateQueue", "", creation("compacted.fifo", fifo))
 	})
 }
 
@@ -162,17 +166,58 @@ func TestQueueThatAnotherProtocolHasDeletedTakesNoMessageUntilItIsCreated(t *tes
 	testSQS(t, 1, func(t *testing.T, c *cluster) {
 		c.create("jobs")
 		c.send("jobs", "old")
-		native, err := client.Connect(memnet.Context(t), c.Nodes[0].ClientConfig())
-		testutil.Must(t, err)
-		defer func() { _ = native.Close() }()
-		_, err = native.Queue(client.Stream{Namespace: "default", Name: "jobs"}, "sqs").Delete(t.Context(), 0)
-		testutil.Must(t, err)
-		for _, action := range []string{"SendMessage", "ReceiveMessage", "PurgeQueue"} {
-			c.Expect(400, notFound, action, "jobs", `"MessageBody":"skipped"`)
+		c.deleteNatively("jobs")
+		for _, action := range []string{"SendMessage", "ReceiveMessage", "PurgeQueue", "GetQueueUrl", "GetQueueAttributes"} {
+			c.Expect(400, notFound, action, "jobs", `"MessageBody":"skipped","QueueName":"jobs"`)
 		}
-		c.create("jobs")
+		c.Expect(200, "{}", "ListQueues", "", "")
+		c.create("jobs", `"MessageRetentionPeriod":"3600"`)
+		c.expectAttribute("jobs", "MessageRetentionPeriod", "3600")
 		c.send("jobs", "new")
 		c.receive("jobs", "new")
+		if c.Expect(200, "{}", "DeleteQueue", "jobs", ""); c.hasTopic("jobs") {
+			t.Error("the queue no longer owns its topic")
+		}
+	})
+}
+
+func (c *cluster) deleteNatively(queue string) {
+	native, err := client.Connect(memnet.Context(c.T), c.Nodes[0].ClientConfig())
+	testutil.Must(c.T, err)
+	defer func() { _ = native.Close() }()
+	_, err = native.Queue(client.Stream{Name: queue}, "sqs").Delete(c.T.Context(), 0)
+	testutil.Must(c.T, err)
+}
+
+func TestDeadLetterWaitsWhileItsQueueIsDeleted(t *testing.T) {
+	testSQS(t, 1, func(_ *testing.T, c *cluster) {
+		c.create("dead")
+		for _, deleteTarget := range []func(){
+			func() { c.deleteNatively("dead") }, func() { c.Expect(200, "{}", "DeleteQueue", "dead", "") },
+		} {
+			c.create("jobs", redriveTo("dead", 1))
+			deleteTarget()
+			c.send("jobs", "m")
+			c.receive("jobs", "m")
+			time.Sleep(2 * time.Minute)
+			c.create("dead")
+			c.create("jobs", redriveTo("dead", 1))
+			time.Sleep(2 * time.Minute)
+			c.Expect(200, "{}", "DeleteMessage", "dead", c.receive("dead", "m")[0].Receipt())
+		}
+	})
+}
+
+func TestAdoptionKeepsTheSettingsThatSomeoneHasChosen(t *testing.T) {
+	testSQS(t, 1, func(_ *testing.T, c *cluster) {
+		c.createTopic("jobs", 1, nil)
+		c.Nodes[0].CallAPI("PATCH", "/v1/tenants/default/namespaces/default/streams/jobs/queue-groups/sqs/settings",
+			map[string]any{"order": "key"})
+		c.create("jobs")
+		for _, body := range []string{"first", "second"} {
+			c.Expect(200, "", "SendMessage", "jobs", `"MessageGroupId":"g","MessageBody":"`+body+`"`)
+		}
+		c.receive("jobs", "first")
 	})
 }
 

@@ -65,7 +65,7 @@ type UserSecret struct {
 	Name   string `json:"name"`
 	Secret string `json:"secret" jsonschema_description:"Only a hash is stored, so the secret cannot be retrieved later."`
 
-	KeyPair *KeyPair `json:"key_pair,omitzero" jsonschema_description:"Only if it was requested. It ends with the secret."`
+	KeyPair *KeyPair `json:"key_pair,omitzero" jsonschema_description:"Only if it was requested. It is revoked with the secret."`
 }
 
 // KeyPair is what an SQS client signs its requests with.

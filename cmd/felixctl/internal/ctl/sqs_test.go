@@ -47,6 +47,8 @@ func TestSQSQueueIsAnOrdinaryOne(t *testing.T) {
 	run(cli.ExitOK, "queue set jobs sqs --max-attempts unlimited", "unlimited, set")
 	sqs.Expect(200, `"120"`, "GetQueueAttributes", "jobs", `"AttributeNames":["VisibilityTimeout"]`)
 	run(cli.ExitOK, "queue delete jobs sqs --yes")
+	sqs.Expect(200, "", "CreateQueue", "", `"QueueName":"dead"`)
+	run(cli.ExitRejected, "queue move dead sqs jobs", "was deleted")
 	sqs.Expect(400, "QueueDoesNotExist", "GetQueueUrl", "", `"QueueName":"jobs"`)
 }
 

@@ -48,6 +48,11 @@ due stay. If the command is interrupted, run it again: it loses no job, but can 
 		if !slices.ContainsFunc(before, func(info client.QueueInfo) bool { return info.Position != client.NoOffset }) {
 			return q.notFound()
 		}
+		// A user who may only publish to the target cannot see this.
+		if info, err := q.conn.Queue(target, q.group).Describe(ctx, 0); err == nil && info.Retired {
+			return cli.RejectedErrorf("queue group %q of %s was deleted, and would skip the jobs: create it again first",
+				q.group, args[0])
+		}
 		p, err := q.conn.NewPublisher(target, client.PublisherOptions{AckOnCommit: true})
 		if err != nil {
 			return err
