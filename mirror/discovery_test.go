@@ -170,3 +170,12 @@ func TestSourceWithAnOldProtocolIsRejectedWithTheVersionThatItNeeds(t *testing.T
 		})
 	}
 }
+
+// felixctl compares the text, and would otherwise report __consumer_offsets as left behind.
+func TestInternalTopicsAreSkippedWithTheReasonThatOlderReleasesKnow(t *testing.T) {
+	const want = "it is an internal topic, or its name begins with __ and no matching pattern does"
+	d, err := selectTopics(t.Context(), metadataOf("__consumer_offsets"), metadata.NewImage(nil), new(metadata.Mirror))
+	if err != nil || len(d.skipped) != 1 || d.skipped[0].Reason != want {
+		t.Errorf("got %+v, %v", d, err)
+	}
+}

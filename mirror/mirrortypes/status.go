@@ -24,8 +24,8 @@ type MirrorSkipped struct {
 	Reason string `json:"reason"`
 }
 
-// ReasonInternalTopic is the MirrorSkipped.Reason that needs no action.
-const ReasonInternalTopic = "it is an internal topic, or no matching pattern has its prefix _redpanda. or __"
+// ReasonInternalTopic is the MirrorSkipped.Reason that needs no action. Clients compare it, so it must not change.
+const ReasonInternalTopic = "it is an internal topic, or its name begins with __ and no matching pattern does"
 
 // Mirror holds the settings of a mirror without its secrets, and its state.
 type Mirror struct {
