@@ -88,8 +88,13 @@ func (t *tracker) copySettings(
 		return
 	}
 	r.queueSettings = settingsCopy{m: m, image: image}
+	status := t.current()
 	for _, topic := range copying {
-		r.queueSettings.addQueues(topic, snap.queues[topic.FullName()])
+		queues := snap.queues[topic.FullName()]
+		r.queueSettings.addQueues(topic, queues)
+		if status.schedulesOf(topic.FullName()).Exist {
+			r.queueSettings.checkPauses(topic, queues)
+		}
 	}
 	t.storeSettings(ctx, &r.queueSettings)
 	// Most rounds omit many groups, and do not repeat a request that the source has denied and logged.
@@ -140,6 +145,22 @@ func (s *settingsCopy) addQueues(t *metadata.Topic, q topicQueues) {
 			s.add(metadata.SourceSettings{Topic: t.ID, Group: queue, Absent: true})
 		}
 	}
+}
+
+// checkPauses reports a topic whose schedules are copied without their pauses.
+func (s *settingsCopy) checkPauses(t *metadata.Topic, q topicQueues) {
+	var cause string
+	switch {
+	case q.err == nil && q.settings.extent == "":
+		cause = "Felix 0.4 does not report them"
+	case s.image.MetadataVersion() < metadata.MetadataV4:
+		cause = "this cluster needs " + metadata.MetadataV4.FinalizeCommand()
+	default:
+		return
+	}
+	text := fmt.Sprintf("any paused schedules of %s will tick here, because %s: delete them on the source, where "+
+		"felixctl schedule ls shows them", t.FullName(), cause)
+	s.omitted = append(s.omitted, note{Topic: t.FullName(), Text: text})
 }
 
 // copied returns the queues of a topic whose settings the mirror has stored. For the zero ID, it returns the groups.

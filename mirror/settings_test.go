@@ -113,3 +113,24 @@ func FuzzDecodeSettings(f *testing.F) {
 		}
 	})
 }
+
+func TestDryRunNamesThePausesOfSchedulesThatAreNotCopied(t *testing.T) {
+	runWithSchedules(t, func(f *fixture, _ *scheduleSides) {
+		f.start()
+		f.wait(3 * trackInterval)
+		f.expectOmitted("paused schedules of orders will tick here, because Felix 0.4")
+		f.source.Edit("orders", func(t *mirrortest.Topic) {
+			t.Configs[metadata.ConfigQueueSettings], t.Configs[metadata.ConfigGroups] = "all", "all"
+		})
+		f.wait(trackInterval)
+		f.expectOmitted("")
+
+		b := metadata.NewBuilder(metadata.NewImage(nil))
+		b.SetMetadataVersion(metadata.MetadataV3)
+		s := settingsCopy{image: b.Build(1)}
+		s.checkPauses(f.topic("orders"), topicQueues{settings: topicSettings{extent: "all"}})
+		if len(s.omitted) != 1 || !strings.Contains(s.omitted[0].Text, metadata.MetadataV4.FinalizeCommand()) {
+			f.t.Errorf("before metadata version 4, got %+v", s.omitted)
+		}
+	})
+}

@@ -95,7 +95,7 @@ type trackerStatus struct {
 	// These are from the latest reading, even if it has not applied.
 	Delays           []note   // see sourceSnapshot.delays
 	Risks            []note   // groups and queues that may start at the wrong place after a stop
-	OmittedSettings  []note   // of queues and groups
+	OmittedSettings  []note   // of queues and groups, and the pauses of schedules
 	GroupsOnSource   []string // which have members there
 	UnreadableGroups []string // the problem of each waiting group whose offsets the source withholds
 }

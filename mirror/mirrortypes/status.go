@@ -176,7 +176,7 @@ const (
 	FindingGroup       = "group"       // a group runs on both clusters, or may start at the wrong place
 	FindingSchemas     = "schemas"     // schemas are missing
 	FindingSchedules   = "schedules"   // schedules may tick on both clusters, or their copy is incomplete or old
-	FindingSettings    = "settings"    // a setting of a queue or a group is not copied
+	FindingSettings    = "settings"    // a setting of a queue or a group, or a schedule's pause, is not copied
 )
 
 // FindingKinds returns the values of MirrorFinding.Kind.
