@@ -129,6 +129,16 @@ func TestCopyGetsPausesOnlyOnceItCanStoreThem(t *testing.T) {
 	})
 }
 
+func TestWarningAboutAMissingAuthorAsksToFinalizeFirst(t *testing.T) {
+	run(t, func(h *harness) {
+		h.setMetadataVersion(metadata.MetadataV3)
+		h.ok(h.tryPut("old", every(time.Minute), "", schedule.Author{Principal: "anonymous"}))
+		h.wantWarnings("ls: run " + metadata.MetadataV4.FinalizeCommand() + ", and then set each again")
+		h.setMetadataVersion(metadata.MetadataV4)
+		h.wantWarnings("ls: set each again")
+	})
+}
+
 func (h *harness) setMetadataVersion(v metadata.MetadataVersion) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -131,13 +131,23 @@ func (t *Table) countPauses(denied denials) (paused map[string]int, unchecked fa
 			paused[errcode.ClientMessage(err)]++
 		case s.def.author.Access != "":
 		case unchecked.count == 0:
-			unchecked = failure{t.topic, 1, fmt.Sprintf("set each again, such as %q, to make you its author", name)}
+			unchecked = failure{t.topic, 1, t.s.authorRemedy(name)}
 		default:
 			unchecked.count++
 		}
 		return true
 	})
 	return paused, unchecked
+}
+
+// authorRemedy describes how to give an author to schedules like the named one.
+func (s *Service) authorRemedy(name string) string {
+	remedy := fmt.Sprintf("set each again, such as %q, to make you its author", name)
+	if s.opts.Image().MetadataVersion() < metadata.MetadataV4 {
+		// Until then, an author who may write only through a group or a token is not stored.
+		return "run " + metadata.MetadataV4.FinalizeCommand() + ", and then " + remedy
+	}
+	return remedy
 }
 
 // describeFailures returns a text for each failure. problem follows the name of its topic.
