@@ -156,7 +156,8 @@ func (snap *sourceSnapshot) groupRisks(usable map[string]*metadata.Topic) (risks
 			}
 			reported = tp.topic
 			risks = append(risks, note{Topic: tp.topic, Text: fmt.Sprintf("group %.200q has no offset in %v, so it "+
-				"starts at the oldest record here, and may repeat records: to avoid that, commit one on the source", name, tp)})
+				"starts at the oldest record here, and may repeat records: to avoid that, commit one on the source, or "+
+				"add the group to --exclude-groups and delete it here", name, tp)})
 		}
 	}
 	return risks
