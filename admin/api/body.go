@@ -13,6 +13,8 @@ import (
 	"net/netip"
 	"strings"
 	"time"
+
+	"github.com/felixlog/felix/internal/textfile"
 )
 
 // Request body limits.
@@ -156,13 +158,17 @@ func (c *call) setReadDeadline(at time.Time) error {
 // decodeBody decodes a JSON object into v. Unlike encoding/json, it matches names case-sensitively and rejects
 // duplicate names and invalid UTF-8. Unknown fields are ignored, unless opts rejects them.
 func decodeBody(text jsontext.Value, v any, opts ...json.Options) error {
+	text, err := textfile.StripMark(text)
+	if err != nil {
+		return badRequest("request body: %v", err)
+	}
 	if text.Kind() != '{' {
 		return badRequest("request body must be a JSON object")
 	}
 	if err := checkSyntax(text); err != nil {
 		return err
 	}
-	err := json.Unmarshal(text, v, opts...)
+	err = json.Unmarshal(text, v, opts...)
 	if e, ok := errors.AsType[*json.SemanticError](err); ok {
 		if errors.Is(err, json.ErrUnknownName) {
 			return badRequest("unknown field %s", truncate(strings.TrimPrefix(string(e.JSONPointer), "/")))

@@ -162,3 +162,10 @@ func TestMalformedBodiesAreRejected(t *testing.T) {
 		}
 	}
 }
+
+func TestBodyMayStartWithAByteOrderMark(t *testing.T) {
+	var body struct{ Name string }
+	if err := decodeBody([]byte("\ufeff"+`{"Name":"a"}`), &body); err != nil || body.Name != "a" {
+		t.Errorf("got %+v, %v", body, err)
+	}
+}
