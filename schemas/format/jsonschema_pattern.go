@@ -82,7 +82,7 @@ var (
 	// patternElement matches an escape, a class or a dot. The closing bracket is optional, as in stringOrNonFinite.
 	patternElement = regexp.MustCompile(`(?s)\\.|\[(?:\\.|[^\]\\])*\]?|\.`)
 	// foreignSyntax matches flags, quoted text and POSIX classes, which ECMA-262 lacks.
-	foreignSyntax = regexp.MustCompile(`\(\?[imsU-]|\\Q|\[:\^?[a-z]+:\]`)
+	foreignSyntax = regexp.MustCompile(`(?:^|[^\\])(?:\\\\)*\(\?[imsU-]|\\Q|\[:\^?[a-z]+:\]`)
 	// spacesInClass skips an escaped backslash, which starts no escape.
 	spacesInClass = strings.NewReplacer(`\\`, `\\`, `\s`, ecmaSpaces, `\S`, ecmaNonSpaces)
 )

@@ -32,6 +32,7 @@ func TestPatternsFollowECMA262(t *testing.T) {
 		{`^a{1001}$`, strings.Repeat("a", 1001), "a"},
 		{`^(?=\d)\d+$`, "12", "12\n"},
 		{`^(?=.)\d$`, "1", "١"},
+		{`^\(?-?\d\s.$`, "1\u00a0a", "1 \r"},
 		{`^\S+$`, "ab", "a\u00a0b"},
 		{`^\s$`, "\v", "a"},
 		{`^.+$`, "a\u00a0", "a\rb"},
