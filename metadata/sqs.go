@@ -26,8 +26,12 @@ const (
 
 	// SQSDeduplicationMs is the time for which a FIFO queue recognizes a repeated message.
 	SQSDeduplicationMs = 300_000
-	// The range of the attribute MessageRetentionPeriod.
-	MinSQSRetentionSeconds, MaxSQSRetentionSeconds = 60, 14 * 24 * 60 * 60
+)
+
+// The range of the attribute MessageRetentionPeriod.
+const (
+	MinSQSRetentionSeconds = 60
+	MaxSQSRetentionSeconds = 14 * 24 * 60 * 60
 )
 
 // The attributes of an SQS queue that no setting of a queue or topic holds.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // A poll creates a missing group at the oldest record, so a worker that outlives a deletion would run every finished
@@ -132,10 +133,13 @@ func (m *machine) applyDeletion(name string, value []byte) {
 	m.accountOf("").Charge(int64(len(m.deletions)-before) * deletionBytes)
 }
 
-// expireDeletions removes the markers that have outlived DeletionLifetime.
+// expireDeletions removes the markers that have outlived deletionLifetime.
 func (m *machine) expireDeletions() {
+	image := m.s.opts.Image()
 	for name, d := range m.deletions {
-		if m.s.opts.Image().ShelfTime().AgeMs(d.UnixMs, m.s.nowMs()) >= deletionLifetime.Milliseconds() {
+		expired := image.ShelfTime().AgeMs(d.UnixMs, m.s.nowMs()) >= deletionLifetime.Milliseconds()
+		// Only its marker keeps an SQS queue deleted while its settings exist, and only CreateQueue may end that.
+		if expired && !metadata.QueueConfig(image, m.topic, name).IsSQS() {
 			m.deleteGroup(name) // what an interrupted Deletion has left
 			m.removeDeletion(name)
 			m.split()

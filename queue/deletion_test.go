@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/felixlog/felix/metadata"
 )
 
 func (h *harness) wantRetired(rule string) {
@@ -32,6 +34,19 @@ func TestRetiredQueueStaysDeletedForSevenDays(t *testing.T) {
 		h.maintain()
 		h.equal(h.liveRecordTypes(), "[]")
 		h.wantPoll(upTo(9), "0/1")
+	})
+}
+
+func TestRetiredSQSQueueStaysDeletedAsLongAsItHasItsSettings(t *testing.T) {
+	run(t, Options{}, 1, func(ctx context.Context, h *harness) {
+		h.configure(metadata.SQSKey, "OwnsTopic=true")
+		h.equal(results(h.Retire(ctx)), "[false <nil>]")
+		time.Sleep(deletionLifetime)
+		h.maintain()
+		h.wantRetired("after seven days")
+		h.configure(metadata.SQSKey, "")
+		h.maintain()
+		h.equal(h.liveRecordTypes(), "[]")
 	})
 }
 

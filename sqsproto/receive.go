@@ -87,16 +87,14 @@ func receiveMessage(c *call, req *receiveRequest) (any, error) {
 	return res, err
 }
 
-// receiveNothing returns the response to a receive that has failed, but may succeed later. An error would make Celery's
-// workers exit.
-func (c *call) receiveNothing(start time.Time, cause error) receiveResponse {
+// pauseFailedReceive precedes the empty response to a receive that has failed, but may succeed later.
+func (c *call) pauseFailedReceive(start time.Time, cause error) {
 	if c.ctx.Err() == nil {
 		c.s.failedReceives.Inc()
 		c.s.peerLog.Warn("a receive returns no messages, because it has failed", zap.Error(cause))
 	}
 	c.s.opts.Memory.Release(&c.memory)
 	_ = await.Sleep(c.ctx, failurePause-time.Since(start)) // ends early only if the client has left
-	return receiveResponse{}
 }
 
 // messageOf converts a job that any protocol may have written.

@@ -155,7 +155,8 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request, action string) {
 		result, err = run(c)
 	}
 	if action == receiveAction && err != nil && c.errorOf(err).isTransient() {
-		result, err = c.receiveNothing(start, err), nil
+		c.pauseFailedReceive(start, err)
+		result, err = empty{}, nil // an error would make Celery's workers exit
 	}
 	status, name := http.StatusOK, "none"
 	if err != nil {

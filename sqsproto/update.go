@@ -116,7 +116,8 @@ func (c *call) outcomeOf(ackType int8, err error) error {
 	case errcode.Of(err) != errcode.StaleClaim:
 		return err
 	case ackType == service.AckRenew:
-		return newError(messageNotInflight, "the message is not in flight: its visibility timeout has passed, or it was deleted")
+		return newError(messageNotInflight,
+			"the message is not in flight: its visibility timeout has passed, or it was deleted")
 	}
 	c.s.staleDeletes.Inc() // SQS accepts the handle of an earlier receive too
 	return nil

@@ -29,7 +29,8 @@ func KeyID(tenant, user string) string {
 
 // parseKeyID is the inverse of KeyID. It returns empty names, which no user has, if id has been damaged.
 func parseKeyID(id string) (tenant, user string) {
-	if names, err := keyEncoding.DecodeString(strings.TrimPrefix(id, keyIDPrefix)); err == nil && len(id) <= maxKeyIDBytes {
+	names, err := keyEncoding.DecodeString(strings.TrimPrefix(id, keyIDPrefix))
+	if err == nil && len(id) <= maxKeyIDBytes {
 		tenant, user, _ = strings.Cut(string(names), "/")
 	}
 	return tenant, user

@@ -16,7 +16,8 @@ import (
 func Sign(r *http.Request, body, keyID, secretKey string, at time.Time) {
 	sum := sha256.Sum256([]byte(body))
 	keys := aws.Credentials{AccessKeyID: keyID, SecretAccessKey: secretKey}
-	if err := v4.NewSigner().SignHTTP(r.Context(), keys, r, hex.EncodeToString(sum[:]), "sqs", "eu-west-1", at); err != nil {
+	err := v4.NewSigner().SignHTTP(r.Context(), keys, r, hex.EncodeToString(sum[:]), "sqs", "eu-west-1", at)
+	if err != nil {
 		panic(err)
 	}
 }
@@ -43,7 +44,8 @@ func (c SQS) Expect(status int, text, action, queue, fields string) Response {
 	c.T.Helper()
 	resp := c.Call(action, queue, fields)
 	if resp.Status != status || !strings.Contains(resp.Body, text) {
-		c.T.Fatalf("%s %s %.200s: got %d %.700s, want %d with %q", action, queue, fields, resp.Status, resp.Body, status, text)
+		c.T.Fatalf("%s %s %.200s: got %d %.700s, want %d with %q",
+			action, queue, fields, resp.Status, resp.Body, status, text)
 	}
 	return resp
 }

@@ -200,7 +200,9 @@ func (l leading) publish(ctx context.Context, c publishCall) (res published, _ e
 		return res, err
 	}
 	g := &l.Grant
-	caller := &broker.Caller{Tenant: g.Tenant, Incarnation: g.Incarnation, Principal: g.Principal, Source: broker.SourceHTTP}
+	caller := &broker.Caller{
+		Tenant: g.Tenant, Incarnation: g.Incarnation, Principal: g.Principal, Source: broker.SourceHTTP,
+	}
 	res.Offset, res.TimestampMs, res.Outcomes, err = l.s.opts.Router.PublishLocally(ctx, caller, q.shard, c.Batch,
 		c.PayloadBytes, route.PublishRules{RequireInSync: true, IDs: c.IDs, FindOnly: c.FindOnly, PlacedAmong: c.PlacedAmong})
 	return res, err

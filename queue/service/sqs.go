@@ -88,15 +88,16 @@ func (r SQS) Find(a auth.QueueAction, name string) (*metadata.SQSQueue, error) {
 	return q, err
 }
 
-// deleted reports for each queue whether its group is gone, as after a deletion through another protocol. A framework
+// deleted reports for each queue whether another protocol has deleted it, which leaves its settings. A framework
 // creates a queue only if it does not find it. One whose leader does not respond counts as existing.
 func (r SQS) deleted(queues ...*metadata.SQSQueue) []bool {
 	gone := make([]bool, len(queues))
 	eachPartition(r.ctx, len(queues), func(ctx context.Context, i int32) error {
-		t := queues[i].Topic
-		info, err := r.s.opts.Cluster.describe(ctx, t.Shard(0), metadata.SQSGroup)
-		// A mirror may copy the settings before the group.
-		gone[i] = err == nil && (info.Retired || !hasQueue(&info) && !t.ReadOnly())
+		if err := ctx.Err(); err != nil { // a local leader would still wait for its commit
+			return err
+		}
+		info, err := r.s.opts.Cluster.describe(ctx, queues[i].Topic.Shard(0), metadata.SQSGroup)
+		gone[i] = err == nil && info.Retired
 		return err
 	})
 	return gone
@@ -222,7 +223,7 @@ func (r SQS) Create(name string, cmd metadata.ChangeSQSQueue) (existing *metadat
 // createAgain is Create for a queue that m has. It returns q unless that was deleted through another protocol.
 func (r SQS) createAgain(
 	m *metadata.Image, q *metadata.SQSQueue, cmd metadata.ChangeSQSQueue,
-) (existing *metadata.SQSQueue, err error) {
+) (existing *metadata.SQSQueue, _ error) {
 	t := q.Topic
 	if t.ReadOnly() { // its mirror sets the position and the attributes
 		return q, nil
@@ -230,18 +231,24 @@ func (r SQS) createAgain(
 	ctx, cancel := context.WithTimeout(r.ctx, partitionsTimeout)
 	defer cancel()
 	info, _ := r.s.opts.Cluster.describe(ctx, t.Shard(0), metadata.SQSGroup) // without a leader, start fails too
-	switch target := cmd.DeadLetterTopic(); {
-	case info.Retired:
-		q, err = nil, r.apply("CreateQueue", onTopic(cmd, metadata.ConfigureSQSQueue, t))
-	case target == q.Config.DeadLetterTopic() && metadata.DisabledDeadLetterTopic(m, t.Tenant, target) != nil:
-		// The dead-letter queue has been created again, and has lost its opt-in.
-		optIn := metadata.ChangeSQSQueue{Settings: []kafkaconfig.ConfigChange{
-			{Name: metadata.QueueDeadLetterTopic, Op: kafkaconfig.ConfigSet, Value: target},
-		}}
-		err = r.apply("CreateQueue", onTopic(optIn, metadata.ConfigureSQSQueue, t))
+	if info.Retired {
+		if cmd.RetentionSeconds == metadata.SQSRetentionSeconds(t) {
+			cmd.RetentionSeconds = 0 // its creator need not have the permission to change the topic
+		}
+		if err := r.apply("CreateQueue", onTopic(cmd, metadata.ConfigureSQSQueue, t)); err != nil {
+			return nil, err
+		}
+		return nil, r.start(t)
 	}
-	if err != nil {
-		return nil, err
+	// A dead-letter queue that has been created again has lost its opt-in. One whose owner has opted out stays so.
+	name := cmd.DeadLetterTopic()
+	target := metadata.DisabledDeadLetterTopic(m, t.Tenant, name)
+	if name == q.Config.DeadLetterTopic() && target != nil && target.Overrides[metadata.ConfigAcceptsDeadLetters] == "" {
+		optIn := metadata.ChangeSQSQueue{Settings: []kafkaconfig.ConfigChange{
+			{Name: metadata.QueueDeadLetterTopic, Op: kafkaconfig.ConfigSet, Value: name},
+		}}
+		// The application must start even if it may not do this. Status reports the dead letters that wait.
+		_ = r.apply("CreateQueue", onTopic(optIn, metadata.ConfigureSQSQueue, t))
 	}
 	return q, r.start(t)
 }

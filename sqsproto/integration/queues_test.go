@@ -205,6 +205,9 @@ func TestDeadLetterWaitsWhileItsQueueIsDeleted(t *testing.T) {
 			time.Sleep(2 * time.Minute)
 			c.Expect(200, "{}", "DeleteMessage", "dead", c.receive("dead", "m")[0].Receipt())
 		}
+		c.Expect(200, "{}", "DeleteQueue", "dead", "")
+		c.createTopic("dead", 1, nil)
+		c.create("jobs", redriveTo("dead", 1)) // although this target cannot opt in
 	})
 }
 

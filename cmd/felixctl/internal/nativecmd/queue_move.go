@@ -112,9 +112,10 @@ func (m *mover) move(ctx context.Context, jobs []client.Job, end int64) error {
 			results.Done()
 		}
 		results.Add(1)
-		// They describe a failure that is now history.
+		// These headers describe the failure that the move undoes.
 		headers := slices.DeleteFunc(j.Headers, func(h client.Header) bool { return strings.HasPrefix(h.Key, "__dlq.") })
-		if err := m.publisher.PublishAsync(ctx, client.Record{Key: j.Key, Value: j.Value, Headers: headers}, done); err != nil {
+		record := client.Record{Key: j.Key, Value: j.Value, Headers: headers}
+		if err := m.publisher.PublishAsync(ctx, record, done); err != nil {
 			done(client.Ack{}, err)
 			break
 		}
