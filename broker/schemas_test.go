@@ -86,7 +86,8 @@ func TestEveryWriterValidatesSchemaIDs(t *testing.T) {
 		{[]NewRecord{valueRecord("tea")}, "record 1: the value has no schema ID, but" + subject},
 		{[]NewRecord{valueRecord("")}, "record 1: the value has no schema ID, but" + subject},
 		{[]NewRecord{valueRecord("\x00\x00")}, "record 1: the value is too short for a schema ID, but" + subject},
-		{[]NewRecord{withHeader(registeredValue, nil)}, "record 1: the value has a malformed schema ID header, but" + subject},
+		{[]NewRecord{withHeader(registeredValue, nil)}, "<nil>"},
+		{[]NewRecord{withHeader(registeredValue, []byte{})}, "record 1: the value has a malformed schema ID header, but" + subject},
 		{[]NewRecord{{Key: []byte{}}}, "record 1: the key has no schema ID, but ns.s requires one of the subject ns.s-key"},
 		{
 			[]NewRecord{{}, withHeader(registeredValue, []byte(unregisteredValue))},

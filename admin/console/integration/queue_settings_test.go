@@ -36,7 +36,7 @@ func TestQueueSettingsFormChangesOnlyWhatWasEdited(t *testing.T) {
 
 	for _, tc := range [][3]string{
 		{"visibility", "30", "30 needs a unit"},
-		{"visibility", "1ms", "100"},
+		{"visibility", "13h", "43200000"},
 		{"backoff", "soon", "Backoff: "},
 		{"max-attempts", "0", "Maximum attempts: "},
 		{"dead-letter-topic", "absent", "Dead-letter topic: "},

@@ -39,7 +39,7 @@ var allCommandsScript = []string{
 	"queue jobs s# q --state dead", "queue jobs s# q 0:0",
 	"queue redrive s# q 0:0", "queue reject s# q 0:0", "queue discard s# q 0:0", "queue ack s# q 0:0",
 	"queue cancel s# q 0:0", "queue ls s#", "queue set s# q --backoff 1s",
-	"queue describe s# q", "queue seek s# q latest --yes", "queue delete s# q --yes",
+	"queue move s# q s#", "queue describe s# q", "queue seek s# q latest --yes", "queue delete s# q --yes",
 	"schedule set s# n v --every 1h", "schedule ls s#", "schedule describe s# n", "schedule rm s# n",
 	"bench latency s# --records 5 --warmup 1", "bench ingest s# --records 5 --warmup 1",
 	"bench fanout s# --records 5 --warmup 1 --fanout 2",
