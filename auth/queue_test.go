@@ -20,3 +20,23 @@ func TestShareConsumerNeedsReadOnTheTopicAndTheGroup(t *testing.T) {
 		}
 	}
 }
+
+func TestQueueActionNeedsItsWholeRoleInTheQueuesTenant(t *testing.T) {
+	const publish, read, describe = "stream.publish:stream:t/ns/s", "kafka.read:kafka-topic:t/ns.s", "kafka.describe:kafka-group:t/g"
+	for _, tt := range []struct {
+		action      QueueAction
+		permissions []string
+	}{{PublishToQueue, []string{publish}}, {SizeQueue, []string{publish}}, {WatchQueue, []string{read, describe}}} {
+		allowed := func(tenant string, permissions ...string) bool {
+			list, err := ParsePermissions(permissions)
+			if err != nil {
+				t.Fatal(err)
+			}
+			queue := Object{Tenant: tenant, Namespace: "ns", Name: "s", Leaf: "g"}
+			return NewGrants("t", Expand(list)).CheckQueue(tt.action, queue) == nil
+		}
+		if !allowed("t", tt.permissions...) || allowed("other", tt.permissions...) || allowed("t", tt.permissions[1:]...) {
+			t.Errorf("%+v is misjudged", tt)
+		}
+	}
+}

@@ -180,3 +180,51 @@ func TestBrokerThatLacksATopicRequiresThePermissionToDeleteIt(t *testing.T) {
 		t.Errorf("got %v, %v", res.Err, err)
 	}
 }
+
+func TestDeletionOfAnAdoptedSQSQueueRemovesOnlyItsSettings(t *testing.T) {
+	c := newSQSCluster(t)
+	testutil.Must(t, c.replay(&Caller{Tenant: "t"}, c.command(metadata.DeleteSQSQueue, "adopted")))
+	if topic := c.image.Topic("t", "default", "adopted"); topic == nil || metadata.QueueConfig(c.image, topic, "sqs").IsSet() {
+		t.Errorf("got the topic %+v, or its settings", topic)
+	}
+}
+
+func TestControllerRejectsAChangeOfAnSQSQueueAsAWhole(t *testing.T) {
+	c := newSQSCluster(t)
+	res, _ := c.commit(metadata.CreateTopics{Topics: []metadata.NewTopic{{
+		ID: ids.NewTopicID(), Tenant: "t", Namespace: "default", Name: "memory", Partitions: 1, ReplicationFactor: 1,
+	}}})
+	testutil.Must(t, res.Items[0].Err)
+	invalid := func(edit func(*metadata.ChangeSQSQueue)) metadata.ChangeSQSQueue {
+		cmd := c.command(metadata.ConfigureSQSQueue, "owned")
+		cmd.Attributes = map[string]string{metadata.SQSDelaySeconds: "901"}
+		edit(&cmd)
+		return cmd
+	}
+	unnamed := c.command(metadata.CreateSQSQueue, "a.b") // Kafka would take this for another namespace
+	for want, cmd := range map[string]metadata.ChangeSQSQueue{
+		"queue does not exist": c.command(metadata.ConfigureSQSQueue, "missing"),
+		"does not exist":       c.command(metadata.DeleteSQSQueue, "plain"),
+		"not durable":          c.command(metadata.AdoptSQSQueue, "memory"),
+		"from 0 to 900":        invalid(func(cmd *metadata.ChangeSQSQueue) { cmd.RetentionSeconds = 60 }),
+		"for DelaySeconds":     invalid(func(cmd *metadata.ChangeSQSQueue) { *cmd = redrive(*cmd, "dead") }),
+		"cannot make":          unnamed,
+	} {
+		if err := c.replay(&Caller{Tenant: "t"}, cmd); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+func TestSQSDeadLetterQueueThatWasReplacedMeanwhileNeedsItsOwnOptIn(t *testing.T) {
+	c, root := newSQSCluster(t), &Caller{Tenant: "t"}
+	testutil.Must(t, c.replay(root, redrive(c.command(metadata.ConfigureSQSQueue, "owned"), "dead")))
+	stale := c.image
+	testutil.Must(t, c.replay(root, c.command(metadata.DeleteSQSQueue, "dead")))
+	testutil.Must(t, c.replay(root, c.command(metadata.CreateSQSQueue, "dead")))
+	caller := sqsCaller(t, "group.manage:adopted", "stream.subscribe:adopted", "stream.publish:dead")
+	res, err := Replay(t.Context(), stale, caller, redrive(c.command(metadata.ConfigureSQSQueue, "adopted"), "dead"), false, c.commit)
+	if err != nil || res.Err == nil || c.image.Topic("t", "default", "dead").Config.AcceptsDeadLetters {
+		t.Errorf("got %v, %v", res.Err, err)
+	}
+}

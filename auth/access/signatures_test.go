@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -251,6 +252,40 @@ func TestLeaderVerifiesAForwardedSignatureAgain(t *testing.T) {
 	credential.Signature = strings.Replace(credential.Signature, "eu-west-1", "eu-west-2", 1)
 	if _, err := leader.Identify(t.Context(), "t", credential); !errors.Is(err, ErrBadSignature) {
 		t.Errorf("a changed signature: got %v", err)
+	}
+	lines := strings.Split(credential.Signature, "\n")
+	for _, malformed := range [][]string{
+		lines[:1], lines[:4], append(slices.Clone(lines), "more"),
+		slices.Replace(slices.Clone(lines), 0, 1, "AWS4-ECDSA-P256-SHA256"), slices.Replace(slices.Clone(lines), 3, 4, lines[3]+"0"),
+	} {
+		credential.Signature = strings.Join(malformed, "\n")
+		if _, err := leader.Identify(t.Context(), "t", credential); err == nil || !strings.Contains(err.Error(), "unknown form") {
+			t.Errorf("%q: got %v", malformed, err)
+		}
+	}
+}
+
+func TestNodeAsksNoControllerOfAnEarlierRelease(t *testing.T) {
+	f := newSigningFixture(t)
+	b := metadata.NewBuilder(f.broker.image)
+	b.SetMetadataVersion(metadata.MetadataV3)
+	f.broker.image = b.Build(f.broker.image.Version() + 1)
+	if f.expect(f.onBroker, "first", ErrBadSignature); f.calls > 0 {
+		t.Error("the broker has made a call that 0.4.0 lacks")
+	}
+}
+
+func TestSignatureIsRecognizedInTheHeaderAndTheQuery(t *testing.T) {
+	signed := signedAt(t, time.Now(), "key", "secret")
+	presigned := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/?X-Amz-Signature=00", http.NoBody)
+	if !HasSignature(signed) || !HasSignature(presigned) || HasSignature(newRequest(t, basic("user", "secret"))) {
+		t.Error("a request is misjudged")
+	}
+	if s := ParseSignature(signed); s.KeyID != "key" || s.Region != "eu-west-1" {
+		t.Errorf("got %+v", s)
+	}
+	if s := ParseSignature(newRequest(t, "AWS4-HMAC-SHA256 Credential=key/day/"+strings.Repeat("x", 65))); s.Region != "" {
+		t.Errorf("got %+v", s)
 	}
 }
 

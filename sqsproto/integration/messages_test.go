@@ -268,18 +268,20 @@ func TestFailingMessageMovesToTheDeadLetterQueue(t *testing.T) {
 }
 
 func TestMessageWithoutAPolicyNeverRunsOutOfAttempts(t *testing.T) {
-	testutil.SlowWithRace(t)
 	testSQS(t, 1, func(_ *testing.T, c *cluster) {
 		c.create("dead")
 		c.create("jobs", redriveTo("dead", 1))
 		c.Expect(200, "{}", "SetQueueAttributes", "jobs", `"Attributes":{"RedrivePolicy":""}`)
 		c.send("jobs", "m")
-		const releases = 10_001 // one more than any limit
+		releases := 20_000
+		if testing.Short() {
+			releases = 20 // more than a node's default
+		}
 		for range releases {
 			c.Expect(200, `"Body":"m"`, "ReceiveMessage", "jobs", `"VisibilityTimeout":0`)
 			time.Sleep(2 * time.Millisecond)
 		}
-		c.Expect(200, `"ApproximateReceiveCount":"10002"`, "ReceiveMessage", "jobs", everything)
+		c.Expect(200, fmt.Sprintf(`"ApproximateReceiveCount":"%d"`, releases+1), "ReceiveMessage", "jobs", everything)
 	})
 }
 
