@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -15,7 +16,7 @@ func FuzzParseChange(f *testing.F) {
 	f.Add(appendConsumerKey(nil, k, "m"), encodeConsumerMember(member))
 	f.Add(appendConsumerKey(nil, k, ""), encodeConsumerHeader(consumer.Header{Epoch: 2}))
 	f.Add(appendTxnOffsetKey(nil, k, ids.TopicID{1}, 2, 24), appendTxnOffsetValue(nil, new(txnProducer), new(offset)))
-	env := &consumer.Env{Topic: func(string) (consumer.Topic, bool) { return consumer.Topic{Partitions: 4}, true }}
+	env := &roster.Env{Topic: func(string) (roster.Topic, bool) { return roster.Topic{Partitions: 4}, true }}
 	f.Fuzz(func(t *testing.T, key, value []byte) {
 		// These decoders must not panic either.
 		_, _ = parseConsumerHeader(value)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -45,7 +46,7 @@ type ConsumerHeartbeatResult struct {
 // ConsumerHeartbeat handles a heartbeat of the consumer protocol (KIP-848), and calls done once the state in the
 // response is committed. A joining member creates the group, or converts it if it is a classic group.
 func (c *Coordinator) ConsumerHeartbeat(r *ConsumerHeartbeatRequest, done func(ConsumerHeartbeatResult)) {
-	if r.AssignMemberID && r.ID == "" && r.Epoch == consumer.JoinEpoch {
+	if r.AssignMemberID && r.ID == "" && r.Epoch == roster.JoinEpoch {
 		r.ID = rand.Text()
 	}
 	err := c.validateHeartbeat(r)
@@ -100,7 +101,7 @@ func (s *shard) consumerHeartbeatLocked(r *ConsumerHeartbeatRequest, done func(C
 	if err := s.tx.CheckCapacity(); err != nil {
 		return clientError(err)
 	}
-	if e := s.findLocked(r.Key); r.Epoch != consumer.JoinEpoch && (e == nil || e.consumer == nil) {
+	if e := s.findLocked(r.Key); r.Epoch != roster.JoinEpoch && (e == nil || e.consumer == nil) {
 		return ErrUnknownMember // clients rejoin after this error, whereas ErrGroupNotFound is fatal
 	}
 	e, err := s.getOrCreateLocked(r.Key, r.User)
@@ -129,17 +130,17 @@ func (s *shard) stepHeartbeatLocked(e *groupEntry, r *consumer.Heartbeat) (consu
 	return e.consumer.Heartbeat(env, r)
 }
 
-func (c *Coordinator) consumerEnv(e *groupEntry, now time.Time) *consumer.Env {
+func (c *Coordinator) consumerEnv(e *groupEntry, now time.Time) *roster.Env {
 	img, k := c.opts.Image(), e.key
-	return &consumer.Env{
+	return &roster.Env{
 		Now: now, SessionTimeout: img.GroupConfig(k.Tenant, k.Group).SessionTimeout(),
 		MetadataVersion: img.Version(),
 		MaxMembers:      min(cmp.Or(c.limits.maxSize, maxStoredMembers), maxMemberKeyBytes/(len(k.Group)+1)),
-		Topic: func(name string) (consumer.Topic, bool) {
+		Topic: func(name string) (roster.Topic, bool) {
 			if t := topicByName(img, k, name); t != nil {
-				return consumer.Topic{ID: t.ID, Partitions: len(t.Partitions)}, true
+				return roster.Topic{ID: t.ID, Partitions: len(t.Partitions)}, true
 			}
-			return consumer.Topic{}, false
+			return roster.Topic{}, false
 		},
 		Fits: func(used, more int) bool {
 			return used+more <= min(c.limits.maxBytes, maxConsumerGroupBytes) && e.account.members.Admit(int64(more))
@@ -197,7 +198,7 @@ func (c *Coordinator) DescribeConsumer(k Key) (ConsumerDescription, error) {
 		d = ConsumerDescription{Header: g.Header, State: g.State(), Assignor: g.Assignor()}
 		for _, m := range g.Members() {
 			// As in Kafka, a member holds a partition until it has confirmed the revocation.
-			held := consumer.NewPartitions(slices.Concat(m.Assigned, m.Revoking))
+			held := roster.NewSet(slices.Concat(m.Assigned, m.Revoking))
 			d.Members = append(d.Members,
 				consumer.Member{Profile: m.Profile, Epoch: m.Epoch, Assigned: held, Target: m.Target})
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 )
@@ -29,7 +30,7 @@ const testRebalanceTimeout = 2 * time.Minute
 func (h *harness) heartbeat(m *testConsumer) error {
 	ch := make(chan ConsumerHeartbeatResult, 1)
 	h.c.ConsumerHeartbeat(&ConsumerHeartbeatRequest{Key: testKey, Heartbeat: consumer.Heartbeat{
-		Client: consumer.Client{ID: m.id}, Epoch: m.epoch, RebalanceTimeout: testRebalanceTimeout,
+		Client: roster.Client{ID: m.id}, Epoch: m.epoch, RebalanceTimeout: testRebalanceTimeout,
 		Topics: []string{"a"}, Owned: &m.owned,
 	}}, func(res ConsumerHeartbeatResult) { ch <- res })
 	res := receive(h.t, ch)
@@ -113,7 +114,7 @@ func TestConsumerTimeoutsAndExpiry(t *testing.T) {
 		time.Sleep(testRebalanceTimeout + time.Second)
 		h.wantKind(h.heartbeat(a), errcode.UnknownMember)
 		h.wantAssigned(b, 4)
-		for _, state := range []string{consumer.Stable, consumer.Empty} {
+		for _, state := range []string{roster.Stable, roster.Empty} {
 			time.Sleep(11 * time.Minute)
 			h.c.ExpireOnce()
 			synctest.Wait()
@@ -164,7 +165,7 @@ func TestMigrationSurvivesFailover(t *testing.T) {
 	h.wantKind(receive(t, h.commit(testKey, joined.MemberID, joined.Generation, 7)).err, errcode.OK)
 	rejoin(2, "consumer")
 	h.wantAssigned(m, 2)
-	m.epoch = consumer.LeaveEpoch
+	m.epoch = roster.LeaveEpoch
 	h.wantKind(h.heartbeat(m), errcode.OK)
 	rejoin(4, "classic")
 	if rejoin(4, "classic"); joined.Leader != joined.MemberID || h.offsetOf(testKey, 0) != 7 {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -73,7 +74,7 @@ func (r *memberRecords) replay(member string, value []byte) {
 }
 
 // restoreConsumer builds a consumer group from its replayed records.
-func restoreConsumer(env *consumer.Env, records memberRecords) (*consumer.Group, error) {
+func restoreConsumer(env *roster.Env, records memberRecords) (*consumer.Group, error) {
 	header, err := parseConsumerHeader(records[""])
 	if err != nil {
 		return nil, err
@@ -172,7 +173,7 @@ func readList[T any](r *decoder, readItem func() T) (list []T) {
 
 // appendPartitions appends each topic's partition numbers and ID, and then an empty list.
 func appendPartitions(dst []byte, s consumer.Partitions) []byte {
-	for topic, numbers := range s.ByTopic() {
+	for topic, numbers := range consumer.ByTopic(s) {
 		dst = append(appendList(dst, numbers, appendInt32), topic[:]...)
 	}
 	return append(dst, 0)
@@ -188,7 +189,7 @@ func (r *decoder) partitions() consumer.Partitions {
 			list = append(list, ids.ShardID{Topic: topic, Partition: p})
 		}
 	}
-	return consumer.NewPartitions(list)
+	return roster.NewSet(list)
 }
 
 func (r *decoder) duration() time.Duration { return time.Duration(r.int32()) * time.Millisecond }

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -27,7 +28,7 @@ func (r *embeddedReader) name() string { return string(r.take(r.uint16())) }
 func (r *embeddedReader) userData() []byte { return r.take(max(int(r.fixed32()), 0)) }
 
 // namedPartitions reads a list of topics with partition numbers, and omits unknown topics.
-func (r *embeddedReader) namedPartitions(env *consumer.Env) consumer.Partitions {
+func (r *embeddedReader) namedPartitions(env *roster.Env) consumer.Partitions {
 	var list []ids.ShardID
 	for topics := r.fixed32(); topics > 0 && !r.bad; topics-- {
 		t, _ := env.Topic(r.name())
@@ -37,11 +38,11 @@ func (r *embeddedReader) namedPartitions(env *consumer.Env) consumer.Partitions 
 			}
 		}
 	}
-	return consumer.NewPartitions(list)
+	return roster.NewSet(list)
 }
 
 // parseOwnership returns the topics and owned partitions in a ConsumerProtocolSubscription.
-func parseOwnership(env *consumer.Env, b []byte) (topics []string, owned consumer.Partitions, ok bool) {
+func parseOwnership(env *roster.Env, b []byte) (topics []string, owned consumer.Partitions, ok bool) {
 	r := embeddedReader{decoder{b: b}}
 	version := r.uint16()
 	for n := r.fixed32(); n > 0 && !r.bad; n-- {
@@ -57,7 +58,7 @@ func parseOwnership(env *consumer.Env, b []byte) (topics []string, owned consume
 
 // parseAssignment returns the partitions in a ConsumerProtocolAssignment. It rejects one with user data, which only
 // the group's own assignor can produce.
-func parseAssignment(env *consumer.Env, b []byte) (assigned consumer.Partitions, ok bool) {
+func parseAssignment(env *roster.Env, b []byte) (assigned consumer.Partitions, ok bool) {
 	if len(b) == 0 {
 		return nil, true
 	}
@@ -72,7 +73,7 @@ func parseAssignment(env *consumer.Env, b []byte) (assigned consumer.Partitions,
 func (c *Coordinator) encodeAssignment(s consumer.Partitions) []byte {
 	img, be := c.opts.Image(), binary.BigEndian
 	b, topics := make([]byte, 6), uint32(0)
-	for id, numbers := range s.ByTopic() {
+	for id, numbers := range consumer.ByTopic(s) {
 		t := img.TopicByID(id)
 		if t == nil {
 			continue

@@ -3,15 +3,15 @@ package groups
 import (
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 )
 
 // maxLoggedBytes limits each text in a log entry that a client has chosen.
 const maxLoggedBytes = 256
 
 // event returns the event in which m has the given reason.
-func (m *member) event(reason string) consumer.Event {
-	return consumer.Event{Reason: reason, MemberID: m.id, ClientID: m.clientID, ClientHost: m.clientHost}
+func (m *member) event(reason string) roster.Event {
+	return roster.Event{Reason: reason, MemberID: m.id, ClientID: m.clientID, ClientHost: m.clientHost}
 }
 
 // logEvents logs the evictions and the rebalance of one step of a group.
@@ -29,7 +29,7 @@ func (c *Coordinator) logEvents(k Key, fx *effects) {
 	}
 }
 
-func eventFields(k Key, e consumer.Event) []zap.Field {
+func eventFields(k Key, e roster.Event) []zap.Field {
 	fields := []zap.Field{zap.String("tenant", k.Tenant), clientText("group", k.Group), zap.String("reason", e.Reason)}
 	if e.MemberID != "" {
 		fields = append(fields,

@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testutil"
 )
@@ -32,9 +32,9 @@ func TestEvictionsAndRebalancesAreLoggedWithTheirGroupAndReason(t *testing.T) {
 				got = append(got, fmt.Sprint(e.Message, ": ", e.ContextMap()["reason"]))
 			}
 			want := []string{
-				"rebalancing a group: " + consumer.MemberJoined,
-				"removed a member from its group: " + consumer.SessionTimedOut,
-				"rebalancing a group: " + consumer.MemberTimedOut,
+				"rebalancing a group: " + roster.MemberJoined,
+				"removed a member from its group: " + roster.SessionTimedOut,
+				"rebalancing a group: " + roster.MemberTimedOut,
 			}
 			var counted dto.Metric
 			testutil.Must(t, h.c.metrics.memberTimeouts.Write(&counted))

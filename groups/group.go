@@ -3,7 +3,7 @@ package groups
 import (
 	"time"
 
-	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/deadline"
 )
@@ -49,8 +49,8 @@ type effects struct {
 	persist bool
 
 	// For the server's log.
-	evictions    []consumer.Event
-	rebalance    consumer.Event
+	evictions    []roster.Event
+	rebalance    roster.Event
 	clientReason string // from the request (KIP-800)
 }
 
@@ -226,7 +226,7 @@ func (g *group) leave(now time.Time, members []LeavingMember, fx *effects) []err
 	}
 	switch {
 	case removed != nil:
-		g.rebalance(now, removed.event(consumer.MemberLeft), fx)
+		g.rebalance(now, removed.event(roster.MemberLeft), fx)
 	case removedPending:
 		g.maybeCompleteJoin(now, fx)
 	}

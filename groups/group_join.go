@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 )
 
 // join handles a JoinGroup request. newMemberID is used if the request has no member ID. The response for done is
@@ -139,7 +139,7 @@ func (g *group) joinNew(now time.Time, id string, r *JoinRequest, done func(*Joi
 	g.add(m)
 	g.awaitJoin(m, done, fx)
 	g.sessions.Set(m.session, &m.session.timeout, now.Add(newMemberJoinTimeout))
-	g.rebalance(now, m.event(consumer.MemberJoined), fx)
+	g.rebalance(now, m.event(roster.MemberJoined), fx)
 }
 
 // rejoin handles a join from an existing member. It starts a rebalance if the member's protocols changed or it leads

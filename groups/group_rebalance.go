@@ -4,14 +4,14 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 )
 
 // fallbackRebalanceTimeout applies if no member has a positive rebalance timeout, so that members have time to respond.
 const fallbackRebalanceTimeout = time.Second
 
 // rebalance reacts to a membership change. It starts a join phase, or checks whether the current one can complete.
-func (g *group) rebalance(now time.Time, cause consumer.Event, fx *effects) {
+func (g *group) rebalance(now time.Time, cause roster.Event, fx *effects) {
 	if g.state == statePreparing {
 		g.maybeCompleteJoin(now, fx)
 		return
@@ -20,7 +20,7 @@ func (g *group) rebalance(now time.Time, cause consumer.Event, fx *effects) {
 }
 
 // prepareRebalance starts a join phase. Pending syncs fail, so that those members rejoin.
-func (g *group) prepareRebalance(now time.Time, cause consumer.Event, fx *effects) {
+func (g *group) prepareRebalance(now time.Time, cause roster.Event, fx *effects) {
 	fx.rebalance = cause
 	if g.state == stateCompleting {
 		g.failSyncs(now, ErrRebalanceInProgress, fx)
@@ -70,7 +70,7 @@ func (g *group) completeJoin(now time.Time, fx *effects) {
 	if g.awaitingJoin < len(g.byID) {
 		for _, m := range g.sortedMembers() {
 			if m.joinDone == nil && m.instance == "" {
-				g.evict(m, consumer.RebalanceTimedOut, fx)
+				g.evict(m, roster.RebalanceTimedOut, fx)
 			}
 		}
 	}

@@ -3,7 +3,7 @@ package groups
 import (
 	"time"
 
-	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/deadline"
 )
 
@@ -37,10 +37,10 @@ func (g *group) expire(now time.Time, fx *effects) {
 	if !g.syncDeadline.IsZero() && !now.Before(g.syncDeadline) {
 		for _, m := range g.sortedMembers() {
 			if m.mustSync {
-				g.evict(m, consumer.RebalanceTimedOut, fx)
+				g.evict(m, roster.RebalanceTimedOut, fx)
 			}
 		}
-		g.rebalance(now, consumer.Event{Reason: consumer.MemberTimedOut}, fx)
+		g.rebalance(now, roster.Event{Reason: roster.MemberTimedOut}, fx)
 	}
 }
 
@@ -57,12 +57,12 @@ func (g *group) expireSessions(now time.Time, fx *effects) {
 		if m == nil || m.isWaiting() && !m.isNew {
 			continue // the response will restart its session
 		}
-		g.evict(m, consumer.SessionTimedOut, fx)
+		g.evict(m, roster.SessionTimedOut, fx)
 		removed = true
 	}
 	switch {
 	case removed:
-		g.rebalance(now, consumer.Event{Reason: consumer.MemberTimedOut}, fx)
+		g.rebalance(now, roster.Event{Reason: roster.MemberTimedOut}, fx)
 	case removedPending:
 		g.maybeCompleteJoin(now, fx)
 	}

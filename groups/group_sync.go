@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/invariant"
 )
 
@@ -118,7 +118,7 @@ func (g *group) onAssignmentsWritten(now time.Time, w *pendingWrite, err error, 
 	}
 	if err != nil {
 		g.failSyncs(now, err, fx)
-		g.prepareRebalance(now, consumer.Event{Reason: "the assignment could not be stored"}, fx)
+		g.prepareRebalance(now, roster.Event{Reason: "the assignment could not be stored"}, fx)
 		return
 	}
 	g.assigning = false

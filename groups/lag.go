@@ -13,7 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -81,7 +81,7 @@ func (h *lagHolder) divide(limit int, use func(part *lagHolder, limit int) int) 
 
 // Collect implements prometheus.Collector.
 func (m *collector) Collect(ch chan<- prometheus.Metric) {
-	states := map[string]int{consumer.Assigning: 0, consumer.Reconciling: 0}
+	states := map[string]int{roster.Assigning: 0, roster.Reconciling: 0}
 	for _, name := range stateNames[:stateDead] {
 		states[name] = 0
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -15,7 +16,7 @@ var errCannotUpgrade = errcode.New(errcode.GroupIDNotFound,
 
 // upgradeLocked converts e's classic group, which may be new or empty, to a consumer group that r joins. If r is
 // rejected, the classic group is unchanged.
-func (s *shard) upgradeLocked(env *consumer.Env, e *groupEntry, r *consumer.Heartbeat) (consumer.Response, error) {
+func (s *shard) upgradeLocked(env *roster.Env, e *groupEntry, r *consumer.Heartbeat) (consumer.Response, error) {
 	g, err := e.g.toConsumer(env)
 	if err != nil {
 		return consumer.Response{}, err
@@ -41,7 +42,7 @@ func (s *shard) upgradeLocked(env *consumer.Env, e *groupEntry, r *consumer.Hear
 }
 
 // toConsumer returns a consumer group with g's members. Its first step computes a new target assignment.
-func (g *group) toConsumer(env *consumer.Env) (*consumer.Group, error) {
+func (g *group) toConsumer(env *roster.Env) (*consumer.Group, error) {
 	if 2*g.bytes > maxConsumerGroupBytes || g.size() > env.MaxMembers { // each subscription is stored raw and parsed
 		return nil, ErrGroupFull
 	}
@@ -54,7 +55,7 @@ func (g *group) toConsumer(env *consumer.Env) (*consumer.Group, error) {
 				taken[p], m.Acquired[p], m.Assigned = true, m.Epoch, append(m.Assigned, p)
 			}
 		}
-		m.Assigned = consumer.NewPartitions(m.Assigned)
+		m.Assigned = roster.NewSet(m.Assigned)
 	}
 	for _, old := range g.sortedMembers() {
 		profile, owned, subscriptionOK := old.toProfile(env)
@@ -80,11 +81,11 @@ func (g *group) toConsumer(env *consumer.Env) (*consumer.Group, error) {
 }
 
 // toProfile returns m's profile in a consumer group, and the partitions that it reported when it last joined.
-func (m *member) toProfile(env *consumer.Env) (p consumer.Profile, owned consumer.Partitions, ok bool) {
+func (m *member) toProfile(env *roster.Env) (p consumer.Profile, owned consumer.Partitions, ok bool) {
 	topics, owned, ok := parseOwnership(env, m.protocols[0].Metadata)
 	slices.Sort(topics)
 	return consumer.Profile{
-		Client: consumer.Client{
+		Client: roster.Client{
 			ID: m.id, InstanceID: m.instance, ClientID: m.clientID, ClientHost: m.clientHost,
 		},
 		Subscription:     consumer.Subscription{Topics: slices.Compact(topics)},
@@ -117,7 +118,7 @@ func (s *shard) downgradeLocked(e *groupEntry) {
 		// A member must learn that it is the leader, which watches the topics for changes. No request is waiting, so
 		// this step has no other effect than a log entry.
 		var fx effects
-		e.g.rebalance(now, consumer.Event{Reason: "only classic members remain"}, &fx)
+		e.g.rebalance(now, roster.Event{Reason: "only classic members remain"}, &fx)
 		s.c.logEvents(e.key, &fx)
 	}
 }

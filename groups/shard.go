@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/groups/share"
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/ids"
@@ -68,8 +69,8 @@ type assignedGroup interface {
 	Size() int
 	Bytes() int
 	Deadline() time.Time
-	Expire(now time.Time) []consumer.Event
-	TakeRebalance() consumer.Event
+	Expire(now time.Time) []roster.Event
+	TakeRebalance() roster.Event
 }
 
 // assigned returns nil for a classic group.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/groups/share"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -36,7 +37,7 @@ type ShareHeartbeatRequest struct {
 // committed. A joining member creates the group.
 func (c *Coordinator) ShareHeartbeat(r *ShareHeartbeatRequest, done func(ConsumerHeartbeatResult)) {
 	res := ConsumerHeartbeatResult{Interval: c.opts.Image().GroupConfig(r.Tenant, r.Group).ShareHeartbeatInterval()}
-	step := func(env *consumer.Env, g *share.Group) (err error) {
+	step := func(env *roster.Env, g *share.Group) (err error) {
 		res.Response, err = g.Heartbeat(env, &r.Heartbeat)
 		return err
 	}
@@ -49,7 +50,7 @@ func (c *Coordinator) ShareHeartbeat(r *ShareHeartbeatRequest, done func(Consume
 		return
 	}
 	r.JoinedMs = c.opts.ClusterNow().UnixMilli()
-	c.stepShare(shareStep{Key: r.Key, user: r.User, create: r.Epoch == consumer.JoinEpoch}, step, reply)
+	c.stepShare(shareStep{Key: r.Key, user: r.User, create: r.Epoch == roster.JoinEpoch}, step, reply)
 }
 
 // shareStep selects the group for stepShare.
@@ -60,7 +61,7 @@ type shareStep struct {
 }
 
 // stepShare runs step on a share group, and calls done with its error or the result of committing its changes.
-func (c *Coordinator) stepShare(r shareStep, step func(*consumer.Env, *share.Group) error, done func(error)) {
+func (c *Coordinator) stepShare(r shareStep, step func(*roster.Env, *share.Group) error, done func(error)) {
 	k := r.Key
 	err := c.do(k, func(s *shard) error {
 		switch e := s.findLocked(k); {
@@ -96,7 +97,7 @@ func (c *Coordinator) stepShare(r shareStep, step func(*consumer.Env, *share.Gro
 	}
 }
 
-func (c *Coordinator) shareEnv(e *groupEntry, now time.Time) *consumer.Env {
+func (c *Coordinator) shareEnv(e *groupEntry, now time.Time) *roster.Env {
 	env := c.consumerEnv(e, now)
 	env.SessionTimeout = c.opts.Image().GroupConfig(e.key.Tenant, e.key.Group).ShareSessionTimeout()
 	return env
@@ -174,7 +175,7 @@ type ShareChange struct {
 	Apply func([]ids.TopicID) error
 }
 
-func (r *ShareChange) begin(env *consumer.Env, g *share.Group) ([]ids.TopicID, error) {
+func (r *ShareChange) begin(env *roster.Env, g *share.Group) ([]ids.TopicID, error) {
 	switch {
 	case g.Size() > 0:
 		return nil, ErrNonEmptyGroup
@@ -194,7 +195,7 @@ func (c *Coordinator) ChangeShare(r *ShareChange) error {
 	var begun *share.Group
 	var topics []ids.TopicID
 	result := make(chan error, 1)
-	c.stepShare(shareStep{r.Key, r.User, r.Kind == SeekQueues}, func(env *consumer.Env, g *share.Group) (err error) {
+	c.stepShare(shareStep{r.Key, r.User, r.Kind == SeekQueues}, func(env *roster.Env, g *share.Group) (err error) {
 		if topics, err = r.begin(env, g); err == nil {
 			begun = g
 		}

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/groups/share"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
@@ -40,7 +40,7 @@ func TestShareGroupSurvivesFailoverAndExpiresWithItsTopics(t *testing.T) {
 		}
 		h.shareHeartbeat("a", epoch, errcode.OK)
 		time.Sleep(time.Hour)
-		if got := h.list("t"); len(got) != 1 || got[0].State != consumer.Empty {
+		if got := h.list("t"); len(got) != 1 || got[0].State != roster.Empty {
 			t.Fatalf("got %v, want an empty group", got)
 		}
 		h.setImage(h.buildImage(h.currentImage().Version() + 1))

@@ -3,7 +3,7 @@ package groups
 import (
 	"encoding/binary"
 
-	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/groups/share"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -25,7 +25,7 @@ func (s *shard) queueShareChangesLocked(e *groupEntry) {
 }
 
 // restoreShare builds a share group from its replayed records.
-func restoreShare(env *consumer.Env, records memberRecords) (*share.Group, error) {
+func restoreShare(env *roster.Env, records memberRecords) (*share.Group, error) {
 	header, err := parseShareHeader(records[""])
 	if err != nil {
 		return nil, err

@@ -75,7 +75,7 @@ func (c *call) describeConsumerGroup(out *kmsg.ConsumerGroupDescribeResponseGrou
 
 // describeAssignment adds topic names to an assignment, and omits deleted topics.
 func (c *call) describeAssignment(s consumer.Partitions) (out kmsg.Assignment, err error) {
-	for id, partitions := range s.ByTopic() {
+	for id, partitions := range consumer.ByTopic(s) {
 		t := c.srv.topicByID(c.image(), c.caller().Tenant, id)
 		if t == nil {
 			continue

@@ -9,6 +9,7 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/pattern"
 	"github.com/felixlog/felix/metadata"
@@ -41,7 +42,7 @@ func handleConsumerGroupHeartbeat(c *call) {
 		Key: key, User: c.caller().Owner().User, AssignMemberID: c.version == 0, FindTopics: c.findTopics,
 	}
 	r.Heartbeat = consumer.Heartbeat{
-		Client: consumer.Client{
+		Client: roster.Client{
 			ID: req.MemberID, InstanceID: orEmpty(req.InstanceID), RackID: orEmpty(req.RackID),
 			ClientID: string(c.clientID), ClientHost: c.clientHost(),
 		},
@@ -55,7 +56,7 @@ func handleConsumerGroupHeartbeat(c *call) {
 				owned = append(owned, ids.ShardID{Topic: req.Topics[i].TopicID, Partition: p})
 			}
 		}
-		r.Owned = new(consumer.NewPartitions(owned))
+		r.Owned = new(roster.NewSet(owned))
 	}
 	done := deferResponse(c, groups.ConsumerHeartbeatResult{Err: groups.ErrNotCoordinator},
 		func(c *call, res groups.ConsumerHeartbeatResult) { c.replyConsumerHeartbeat(resp, res) })
@@ -96,7 +97,7 @@ func (c *call) replyConsumerHeartbeat(resp *kmsg.ConsumerGroupHeartbeatResponse,
 	resp.HeartbeatIntervalMillis = int32(res.Interval.Milliseconds())
 	if res.Assignment != nil {
 		resp.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}
-		for id, partitions := range res.Assignment.ByTopic() {
+		for id, partitions := range consumer.ByTopic(*res.Assignment) {
 			resp.Assignment.Topics = append(resp.Assignment.Topics,
 				kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{TopicID: id, Partitions: partitions})
 		}

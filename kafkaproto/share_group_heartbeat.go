@@ -5,6 +5,7 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/groups/consumer"
 	"github.com/felixlog/felix/groups/share"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -53,7 +54,7 @@ func replyShareHeartbeat(c *call, resp *kmsg.ShareGroupHeartbeatResponse, res gr
 	resp.HeartbeatIntervalMillis = int32(res.Interval.Milliseconds())
 	if res.Assignment != nil {
 		resp.Assignment = &kmsg.ShareGroupHeartbeatResponseAssignment{}
-		for id, partitions := range res.Assignment.ByTopic() {
+		for id, partitions := range consumer.ByTopic(*res.Assignment) {
 			resp.Assignment.TopicPartitions = append(resp.Assignment.TopicPartitions,
 				kmsg.ShareGroupHeartbeatResponseAssignmentTopicPartition{TopicID: id, Partitions: partitions})
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -39,7 +40,7 @@ func (t *topicPlan) leastLoaded() *share {
 }
 
 // assign computes the members' new targets. It reorders members.
-func assign(assignor string, members []*Member, topics map[string]Topic) []share {
+func assign(assignor string, members []*Member, topics map[string]roster.Topic) []share {
 	// A static member keeps its position, and so its ranges, when its member ID changes.
 	slices.SortStableFunc(members, func(a, b *Member) int { return cmp.Compare(a.InstanceID, b.InstanceID) })
 	shares, plans := currentPlans(members, topics)
@@ -58,7 +59,7 @@ func assign(assignor string, members []*Member, topics map[string]Topic) []share
 }
 
 // currentPlans returns the part of the members' targets that is still valid.
-func currentPlans(members []*Member, topics map[string]Topic) (shares []share, plans []*topicPlan) {
+func currentPlans(members []*Member, topics map[string]roster.Topic) (shares []share, plans []*topicPlan) {
 	shares = make([]share, len(members))
 	byID := map[ids.TopicID]*topicPlan{}
 	for i, m := range members {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -13,8 +14,8 @@ func subscriber(topics ...string) *Member {
 	return &Member{Profile: Profile{Subscription: Subscription{Topics: topics}}}
 }
 
-func twoTopics(a, b int) map[string]Topic {
-	return map[string]Topic{"a": {ids.TopicID{1}, a}, "b": {ids.TopicID{2}, b}}
+func twoTopics(a, b int) map[string]roster.Topic {
+	return map[string]roster.Topic{"a": {ids.TopicID{1}, a}, "b": {ids.TopicID{2}, b}}
 }
 
 func TestUniformAssignorIsBalancedAndSticky(t *testing.T) {
@@ -35,7 +36,7 @@ func TestUniformAssignorIsBalancedAndSticky(t *testing.T) {
 				if extra := len(s.target) - (a+b)/len(members); extra < 0 || extra > 1 {
 					t.Fatalf("seed %d: one of %d members has %d of %d", seed, len(members), len(s.target), a+b)
 				}
-				moved += len(s.member.Target.without(s.target))
+				moved += len(s.member.Target.Without(s.target))
 				s.member.Target = s.target
 			}
 			if moved != wantMoved {
@@ -57,7 +58,7 @@ func TestAssignments(t *testing.T) {
 	} {
 		got := ""
 		for _, s := range assign(c.assignor, []*Member{subscriber("a", "b"), c.second}, twoTopics(3, 3)) {
-			for id, numbers := range s.target.ByTopic() {
+			for id, numbers := range ByTopic(s.target) {
 				got += fmt.Sprintf("%d%v", id[0], numbers)
 			}
 			got += ";"

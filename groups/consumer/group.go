@@ -5,32 +5,11 @@ import (
 	"hash/fnv"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/felixlog/felix/internal/deadline"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/ids"
 )
-
-// Kafka's names for the states of a group.
-const (
-	Empty       = "Empty"
-	Assigning   = "Assigning"   // the target assignment is out of date
-	Reconciling = "Reconciling" // some member has not reached its target
-	Stable      = "Stable"
-)
-
-// Env is the input to a step that does not come from the request.
-type Env struct {
-	Now            time.Time
-	SessionTimeout time.Duration
-	// Topic looks up a topic. Its results change only together with MetadataVersion.
-	Topic           func(name string) (Topic, bool)
-	MetadataVersion uint64
-	MaxMembers      int // 0 means unlimited
-	// Fits reports whether a group that uses the given number of bytes may use more.
-	Fits func(used, more int) bool
-}
 
 // Header is the stored state of a group, apart from its members.
 type Header struct {
@@ -43,29 +22,22 @@ type Header struct {
 type Group struct {
 	Header
 
-	members      map[string]*Member
-	byInstance   map[string]*Member
-	classic      int // members that use the classic protocol
-	owned        map[ids.ShardID]bool
-	timeouts     deadline.Queue[Member]
-	profileBytes int
+	members *roster.Roster[*Member]
+	classic int // members that use the classic protocol
+	owned   map[ids.ShardID]bool
 
-	topics          map[string]Topic // the subscribed topics that exist; nil until the first refresh
-	partitions      int              // in topics
-	metadataVersion uint64           // of topics
+	topics          map[string]roster.Topic // the subscribed topics that exist; nil until the first refresh
+	partitions      int                     // in topics
+	metadataVersion uint64                  // of topics
 	matchWait       matchWait
 
-	rebalance Event           // the latest since TakeRebalance
-	stored    Header          // as of the last TakeChanges
-	changed   map[string]bool // IDs of the members changed or removed since then
+	rebalance roster.Event // the latest since TakeRebalance
+	stored    Header       // as of the last TakeChanges
 }
 
 // Load returns a group with the given stored state, and takes ownership of members. All timeouts start again.
-func Load(env *Env, h Header, members []*Member) (*Group, error) {
-	g := &Group{
-		Header: h, stored: h, members: map[string]*Member{}, byInstance: map[string]*Member{},
-		owned: map[ids.ShardID]bool{}, changed: map[string]bool{},
-	}
+func Load(env *roster.Env, h Header, members []*Member) (*Group, error) {
+	g := &Group{Header: h, stored: h, members: roster.New[*Member](), owned: map[ids.ShardID]bool{}}
 	for _, m := range members {
 		for p := range m.Acquired {
 			if g.owned[p] {
@@ -74,57 +46,56 @@ func Load(env *Env, h Header, members []*Member) (*Group, error) {
 			g.owned[p] = true
 		}
 		if len(m.Revoking) > 0 {
-			m.rebalanceEnd = env.Now.Add(m.RebalanceTimeout)
+			m.RebalanceEnd = env.Now.Add(m.RebalanceTimeout)
 		}
 		g.index(m)
 		g.renewSession(env, m)
 	}
-	clear(g.changed)
+	g.members.TakeChanged()
 	return g, nil
 }
 
 // TakeChanges reports what has changed since the last call: the header, and the IDs of changed or removed members.
 func (g *Group) TakeChanges() (header bool, members []string) {
 	header, g.stored = g.stored != g.Header, g.Header
-	members = slices.Sorted(maps.Keys(g.changed))
-	clear(g.changed)
-	return header, members
+	return header, g.members.TakeChanged()
 }
 
 // Member returns the member with the given ID, or nil.
-func (g *Group) Member(id string) *Member { return g.members[id] }
+func (g *Group) Member(id string) *Member { return g.members.Get(id) }
 
 // Members returns the members, sorted by ID.
-func (g *Group) Members() []*Member {
-	return slices.SortedFunc(maps.Values(g.members), func(a, b *Member) int { return strings.Compare(a.ID, b.ID) })
-}
+func (g *Group) Members() []*Member { return g.members.Sorted() }
+
+// MemberIDs returns the members' IDs, sorted.
+func (g *Group) MemberIDs() []string { return g.members.IDs() }
 
 // Size returns the number of members.
-func (g *Group) Size() int { return len(g.members) }
+func (g *Group) Size() int { return g.members.Len() }
 
 // Bytes estimates the memory that the members use.
-func (g *Group) Bytes() int { return g.profileBytes + partitionCost*max(g.partitions, len(g.owned)) }
+func (g *Group) Bytes() int { return g.members.Bytes() + partitionCost*max(g.partitions, len(g.owned)) }
 
 // State returns the group's state.
 func (g *Group) State() string {
 	switch {
-	case len(g.members) == 0:
-		return Empty
+	case g.members.Len() == 0:
+		return roster.Empty
 	case g.Epoch != g.AssignmentEpoch:
-		return Assigning
+		return roster.Assigning
 	}
-	for _, m := range g.members {
+	for m := range g.members.All() {
 		if !g.reconciled(m) {
-			return Reconciling
+			return roster.Reconciling
 		}
 	}
-	return Stable
+	return roster.Stable
 }
 
 // Subscribed returns the names of the topics that any member subscribes to.
 func (g *Group) Subscribed() map[string]bool {
 	names := map[string]bool{}
-	for _, m := range g.members {
+	for m := range g.members.All() {
 		for _, name := range m.names() {
 			names[name] = true
 		}
@@ -133,58 +104,32 @@ func (g *Group) Subscribed() map[string]bool {
 }
 
 // Deadline returns when Expire is next due, or the zero time.
-func (g *Group) Deadline() time.Time { return g.timeouts.Next() }
+func (g *Group) Deadline() time.Time { return g.members.Deadline() }
 
 // Expire removes the members whose session or rebalance timeout has passed, and describes them.
-func (g *Group) Expire(now time.Time) (evictions []Event) {
-	for m := g.timeouts.PopExpired(now); m != nil; m = g.timeouts.PopExpired(now) {
-		reason := SessionTimedOut
-		if !m.rebalanceEnd.IsZero() && !now.Before(m.rebalanceEnd) {
-			reason = RebalanceTimedOut
-		}
+func (g *Group) Expire(now time.Time) (evictions []roster.Event) {
+	for m, reason := range g.members.Expired(now) {
 		evictions = append(evictions, m.Event(reason))
-		g.remove(now, m, MemberTimedOut)
+		g.remove(now, m, roster.MemberTimedOut)
 	}
 	return evictions
 }
 
 // TakeRebalance returns the latest reason for a new assignment since the last call, if there is one.
-func (g *Group) TakeRebalance() (cause Event) {
-	cause, g.rebalance = g.rebalance, Event{}
+func (g *Group) TakeRebalance() (cause roster.Event) {
+	cause, g.rebalance = g.rebalance, roster.Event{}
 	return cause
 }
 
-// find returns the member that sent a request.
-func (g *Group) find(id, instance string) (*Member, error) {
-	m := g.members[id]
-	if instance != "" {
-		m = g.byInstance[instance]
-	}
-	switch {
-	case m == nil:
-		return nil, errUnknownMember
-	case m.ID != id:
-		return nil, errFencedInstance
-	}
-	return m, nil
-}
-
 func (g *Group) index(m *Member) {
-	g.members[m.ID], g.changed[m.ID] = m, true
-	g.profileBytes += m.cost()
-	if m.InstanceID != "" {
-		g.byInstance[m.InstanceID] = m
-	}
+	g.members.Add(m, m.cost())
 	if m.Classic != nil {
 		g.classic++
 	}
 }
 
 func (g *Group) unindex(m *Member) {
-	delete(g.members, m.ID)
-	delete(g.byInstance, m.InstanceID)
-	g.changed[m.ID] = true
-	g.profileBytes -= m.cost()
+	g.members.Remove(m)
 	if m.Classic != nil {
 		g.classic--
 	}
@@ -192,36 +137,35 @@ func (g *Group) unindex(m *Member) {
 
 func (g *Group) remove(now time.Time, m *Member, reason string) {
 	g.unindex(m)
-	g.timeouts.Remove(&m.timeout)
 	for p := range m.Acquired {
 		delete(g.owned, p)
 	}
-	if len(g.members) == 0 {
+	if g.members.Len() == 0 {
 		g.topics, g.partitions, g.owned = nil, 0, map[ids.ShardID]bool{}
 	}
 	g.advanceEpoch(now, m.Event(reason))
 }
 
-func (g *Group) advanceEpoch(now time.Time, cause Event) {
+func (g *Group) advanceEpoch(now time.Time, cause roster.Event) {
 	g.Epoch, g.ChangedAt, g.rebalance = g.Epoch+1, now.UnixMilli(), cause
 }
 
 // put gives m the profile p, or adds a member if m is nil. If p has another ID, a static member has restarted.
-func (g *Group) put(env *Env, m *Member, p *Profile) (*Member, error) {
+func (g *Group) put(env *roster.Env, m *Member, p *Profile) (*Member, error) {
 	sameSubscription := m != nil && m.equal(&p.Subscription)
-	reason := SubscriptionChanged
-	switch holder := g.members[p.ID]; {
+	reason := roster.SubscriptionChanged
+	switch holder := g.members.Get(p.ID); {
 	case holder != nil && holder != m:
-		return nil, errFencedInstance
+		return nil, roster.ErrFencedInstance
 	case sameSubscription && m.Client == p.Client && m.RebalanceTimeout == p.RebalanceTimeout && m.Classic == p.Classic:
 		return m, nil
 	case !g.fits(env, m, p):
-		return nil, errFull
+		return nil, roster.ErrFull
 	case m == nil:
-		m, reason = &Member{Acquired: map[ids.ShardID]int32{}}, MemberJoined
+		m, reason = &Member{Acquired: map[ids.ShardID]int32{}}, roster.MemberJoined
 	default:
 		if m.Regex == p.Regex && !slices.Equal(m.Matched, p.Matched) {
-			reason = TopicsChanged
+			reason = roster.TopicsChanged
 		}
 		g.unindex(m)
 	}
@@ -234,12 +178,12 @@ func (g *Group) put(env *Env, m *Member, p *Profile) (*Member, error) {
 }
 
 // fits reports whether the limits allow profile p for m, which is nil for a new member.
-func (g *Group) fits(env *Env, m *Member, p *Profile) bool {
+func (g *Group) fits(env *roster.Env, m *Member, p *Profile) bool {
 	more := p.cost()
 	var before []string
 	if m != nil {
 		more, before = more-m.cost(), m.names()
-	} else if env.MaxMembers > 0 && len(g.members) >= env.MaxMembers {
+	} else if !env.Admits(g.members.Len()) {
 		return false
 	}
 	for _, name := range p.names() {
@@ -252,7 +196,7 @@ func (g *Group) fits(env *Env, m *Member, p *Profile) bool {
 }
 
 // refresh brings the target assignment up to date with the members and the metadata.
-func (g *Group) refresh(env *Env) {
+func (g *Group) refresh(env *roster.Env) {
 	current := g.Epoch == g.AssignmentEpoch
 	if current && g.topics != nil && g.metadataVersion == env.MetadataVersion {
 		return
@@ -260,7 +204,7 @@ func (g *Group) refresh(env *Env) {
 	if !current && g.awaitsMatches(env.Now) {
 		return
 	}
-	g.topics, g.partitions, g.metadataVersion = map[string]Topic{}, 0, env.MetadataVersion
+	g.topics, g.partitions, g.metadataVersion = map[string]roster.Topic{}, 0, env.MetadataVersion
 	hash := fnv.New64a()
 	for _, name := range slices.Sorted(maps.Keys(g.Subscribed())) {
 		if t, ok := env.Topic(name); ok {
@@ -273,12 +217,13 @@ func (g *Group) refresh(env *Env) {
 		if g.TopicsHash == hash.Sum64() {
 			return
 		}
-		g.advanceEpoch(env.Now, Event{Reason: TopicsChanged})
+		g.advanceEpoch(env.Now, roster.Event{Reason: roster.TopicsChanged})
 	}
 	g.TopicsHash, g.AssignmentEpoch = hash.Sum64(), g.Epoch
 	for _, s := range assign(g.Assignor(), g.Members(), g.topics) {
 		if !slices.Equal(s.member.Target, s.target) {
-			s.member.Target, g.changed[s.member.ID] = s.target, true
+			s.member.Target = s.target
+			g.members.Touch(s.member)
 		}
 	}
 }
@@ -286,7 +231,7 @@ func (g *Group) refresh(env *Env) {
 // Assignor returns the assignor that most members prefer.
 func (g *Group) Assignor() string {
 	votes := map[string]int{}
-	for _, m := range g.members {
+	for m := range g.members.All() {
 		votes[m.Assignor]++
 	}
 	if votes[rangeAssignor] > votes[uniformAssignor] {

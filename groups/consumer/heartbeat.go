@@ -5,15 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-)
-
-// Member epochs with a special meaning in a heartbeat.
-const (
-	JoinEpoch        = 0
-	LeaveEpoch       = -1
-	StaticLeaveEpoch = -2 // a static member stops, and keeps its partitions for one session timeout
 )
 
 // maxMatchAge limits how long a regex subscription ignores a change of permissions that is not in the metadata.
@@ -22,7 +16,7 @@ const maxMatchAge = 30 * time.Second
 // Heartbeat is a ConsumerGroupHeartbeat request. Nil, empty-string and negative fields are unchanged since the
 // member's last heartbeat. The group retains the strings.
 type Heartbeat struct {
-	Client
+	roster.Client
 	Epoch            int32
 	RebalanceTimeout time.Duration
 	Topics           []string
@@ -54,28 +48,22 @@ func (r *Heartbeat) isFull() bool {
 
 // Validate checks the rules that do not depend on the group.
 func (r *Heartbeat) Validate() error {
-	var problem string
-	switch {
-	case r.ID == "":
-		problem = "the member id must not be empty"
-	case r.Epoch < StaticLeaveEpoch:
-		problem = "the member epoch must be at least -2"
-	case r.Epoch == StaticLeaveEpoch && r.InstanceID == "":
-		problem = "member epoch -2 requires an instance id"
-	case r.Epoch == JoinEpoch && (!r.isFull() || len(*r.Owned) > 0):
-		problem = "joining requires a rebalance timeout, a subscription and an empty list of partitions"
+	switch err := r.CheckHeartbeat(r.Epoch); {
+	case err != nil:
+		return err
+	case r.Epoch == roster.JoinEpoch && (!r.isFull() || len(*r.Owned) > 0):
+		return errcode.Newf(errcode.InvalidRequest,
+			"joining requires a rebalance timeout, a subscription and an empty list of partitions")
 	case r.Assignor != "" && r.Assignor != uniformAssignor && r.Assignor != rangeAssignor:
 		return errAssignor
-	default:
-		return nil
 	}
-	return errcode.Newf(errcode.InvalidRequest, "%s", problem)
+	return nil
 }
 
 // profile returns m's profile with r's changes. m is nil for a new member.
 func (r *Heartbeat) profile(m *Member) *Profile {
 	p := Profile{Client: r.Client}
-	if r.Epoch != JoinEpoch {
+	if r.Epoch != roster.JoinEpoch {
 		p = m.Profile
 	}
 	p.RackID, p.Assignor = cmp.Or(r.RackID, p.RackID), cmp.Or(r.Assignor, p.Assignor)
@@ -96,7 +84,7 @@ func (r *Heartbeat) profile(m *Member) *Profile {
 
 // StaleRegex returns a member's regular expression if it should be evaluated again, and otherwise "".
 func (g *Group) StaleRegex(now time.Time, metadataVersion uint64, id string) string {
-	if m := g.members[id]; m != nil && (m.matchedVersion != metadataVersion || now.Sub(m.matchedAt) > maxMatchAge) {
+	if m := g.members.Get(id); m != nil && (m.matchedVersion != metadataVersion || now.Sub(m.matchedAt) > maxMatchAge) {
 		return m.Regex
 	}
 	return ""
@@ -116,8 +104,8 @@ func (g *Group) awaitsMatches(now time.Time) bool {
 	if w.epoch != g.Epoch || !now.Before(w.end) {
 		return false
 	}
-	for _, m := range g.members {
-		if m.Regex != "" && m.Epoch != StaticLeaveEpoch && m.matchedVersion < w.metadataVersion {
+	for m := range g.members.All() {
+		if m.Regex != "" && m.Epoch != roster.StaticLeaveEpoch && m.matchedVersion < w.metadataVersion {
 			return true
 		}
 	}
@@ -125,23 +113,24 @@ func (g *Group) awaitsMatches(now time.Time) bool {
 }
 
 // Heartbeat handles a request that has passed Validate.
-func (g *Group) Heartbeat(env *Env, r *Heartbeat) (Response, error) {
+func (g *Group) Heartbeat(env *roster.Env, r *Heartbeat) (Response, error) {
 	res := Response{MemberID: r.ID, Epoch: r.Epoch}
 	m, err := g.sender(r)
 	switch {
 	case err != nil:
 		return res, err
-	case r.Epoch == LeaveEpoch:
-		g.remove(env.Now, m, MemberLeft)
+	case r.Epoch == roster.LeaveEpoch:
+		g.remove(env.Now, m, roster.MemberLeft)
 		return res, nil
-	case r.Epoch == StaticLeaveEpoch:
+	case r.Epoch == roster.StaticLeaveEpoch:
 		g.releaseRevoked(m)
-		m.Epoch, g.changed[m.ID] = StaticLeaveEpoch, true
+		m.Epoch = roster.StaticLeaveEpoch
+		g.members.Touch(m)
 		g.renewSession(env, m)
 		return res, nil
 	}
 	p := r.profile(m)
-	postpone := r.Epoch != JoinEpoch && m.onlyGainsMatches(&p.Subscription)
+	postpone := r.Epoch != roster.JoinEpoch && m.onlyGainsMatches(&p.Subscription)
 	assigned, waiting := g.Epoch == g.AssignmentEpoch, g.Epoch == g.matchWait.epoch
 	if m, err = g.put(env, m, p); err != nil {
 		return res, err
@@ -155,7 +144,7 @@ func (g *Group) Heartbeat(env *Env, r *Heartbeat) (Response, error) {
 	if r.Match != nil {
 		m.matchedAt, m.matchedVersion = env.Now, r.Match.MetadataVersion
 	}
-	if r.Epoch == JoinEpoch {
+	if r.Epoch == roster.JoinEpoch {
 		g.releaseRevoked(m) // also cancels the rebalance timeout of a replaced classic member
 	}
 	before := m.Assigned
@@ -170,68 +159,66 @@ func (g *Group) Heartbeat(env *Env, r *Heartbeat) (Response, error) {
 
 // sender returns the member that r comes from or replaces, or nil for a new member.
 func (g *Group) sender(r *Heartbeat) (*Member, error) {
-	if r.Epoch == JoinEpoch {
-		m := g.byInstance[r.InstanceID]
-		// A classic static member does not announce that it stops.
-		if m != nil && m.ID != r.ID && m.Epoch != StaticLeaveEpoch && m.Classic == nil {
-			return nil, errUnreleased
-		}
-		return cmp.Or(m, g.members[r.ID]), nil
+	if r.Epoch == roster.JoinEpoch {
+		return g.members.Joiner(&r.Client, func(m *Member) error {
+			if m.Classic != nil { // a classic static member does not announce that it stops
+				return nil
+			}
+			return roster.ErrUnreleased
+		})
 	}
-	m, err := g.find(r.ID, r.InstanceID)
+	m, err := g.members.Find(r.ID, r.InstanceID)
 	switch {
 	case err != nil:
 		return nil, err
 	case m.Classic != nil:
-		return nil, errUnknownMember
-	case r.Epoch < 0 || r.Epoch == m.Epoch:
-		return m, nil
-	case r.Epoch < m.Epoch && r.Epoch == m.PreviousEpoch && r.Owned != nil && len(r.Owned.without(m.Assigned)) == 0:
-		return m, nil // the response with the new epoch was lost
+		return nil, roster.ErrUnknownMember
+	case !m.Accepts(r.Epoch, func() bool { return r.Owned != nil && len(r.Owned.Without(m.Assigned)) == 0 }):
+		return nil, roster.ErrFencedEpoch
 	}
-	return nil, errFencedEpoch
+	return m, nil
 }
 
 // Remove removes a member of either protocol. A static member can be identified by its instance ID alone.
 func (g *Group) Remove(now time.Time, id, instance string) error {
-	if m := g.byInstance[instance]; m != nil && id == "" {
+	if m := g.members.Static(instance); m != nil && id == "" {
 		id = m.ID
 	}
-	m, err := g.find(id, instance)
+	m, err := g.members.Find(id, instance)
 	if err == nil {
-		g.remove(now, m, MemberLeft)
+		g.remove(now, m, roster.MemberLeft)
 	}
 	return err
 }
 
 // CheckEpoch returns an error unless epoch is the member's current epoch.
 func (g *Group) CheckEpoch(id string, epoch int32) error {
-	switch m := g.members[id]; {
+	switch m := g.members.Get(id); {
 	case m == nil:
-		return errUnknownMember
+		return roster.ErrUnknownMember
 	case epoch == m.Epoch:
 		return nil
 	case m.Classic != nil:
 		return errGeneration
 	}
-	return errStaleEpoch
+	return roster.ErrStaleEpoch
 }
 
 // CheckCommit validates an offset commit. A commit can race with a heartbeat, so an older epoch is accepted for
 // partitions that the member has owned ever since (KIP-1251). classicOnly marks a request version without epochs.
 func (g *Group) CheckCommit(id string, epoch int32, classicOnly bool, partitions []ids.ShardID) error {
-	m := g.members[id]
+	m := g.members.Get(id)
 	switch {
-	case epoch < 0 && len(g.members) == 0:
+	case epoch < 0 && g.members.Len() == 0:
 		return nil
 	case m != nil && m.Classic == nil && classicOnly:
-		return errCommitVersion
+		return roster.ErrCommitVersion
 	case m == nil || m.Classic != nil || epoch >= m.Epoch:
 		return g.CheckEpoch(id, epoch)
 	}
 	for _, p := range partitions {
-		if since, ok := m.Acquired[p]; !ok || epoch < since {
-			return errStaleEpoch
+		if !m.HeldSince(p, epoch) {
+			return roster.ErrStaleEpoch
 		}
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -24,16 +25,16 @@ func TestNewlyMatchedTopicIsAssignedOnce(t *testing.T) {
 		"one is silent":              {[]step{{member: "a"}, {member: "a", elapsed: 10 * time.Second}}, []int{8, 0}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			env := &Env{
+			env := &roster.Env{
 				Now: time.Unix(1, 0), SessionTimeout: 40 * time.Second, MetadataVersion: 1,
-				Topic: func(string) (Topic, bool) { return Topic{ID: ids.TopicID{1}, Partitions: 8}, true },
+				Topic: func(string) (roster.Topic, bool) { return roster.Topic{ID: ids.TopicID{1}, Partitions: 8}, true },
 				Fits:  func(int, int) bool { return true },
 			}
 			g, _ := Load(env, Header{}, nil)
 			epochs := map[string]int32{}
 			heartbeat := func(id string, matched ...string) {
 				res, err := g.Heartbeat(env, &Heartbeat{
-					Client: Client{ID: id}, Epoch: epochs[id], Regex: new("t.*"), Owned: new(Partitions),
+					Client: roster.Client{ID: id}, Epoch: epochs[id], Regex: new("t.*"), Owned: new(Partitions),
 					Match: &Match{Regex: "t.*", Topics: matched, MetadataVersion: env.MetadataVersion},
 				})
 				if err != nil {

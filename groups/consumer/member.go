@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/felixlog/felix/internal/deadline"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -48,21 +48,16 @@ func (s *Subscription) names() []string {
 
 func sortedNames(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
 
-// Client identifies a member and the process that runs it.
-type Client struct {
-	ID, InstanceID, RackID, ClientID, ClientHost string
-}
-
 // Profile is the state that a member's own requests set.
 type Profile struct {
-	Client
+	roster.Client
 	Subscription
 	RebalanceTimeout time.Duration
 	Classic          *Classic // nil unless the member uses the classic protocol
 }
 
 func (p *Profile) cost() int {
-	n := memberCost + len(p.ID) + len(p.InstanceID) + len(p.RackID) + len(p.ClientID) + len(p.ClientHost) + len(p.Regex)
+	n := memberCost + p.TextBytes() + len(p.Regex)
 	for _, name := range slices.Concat(p.Topics, p.Matched) {
 		n += nameCost + len(name)
 	}
@@ -74,78 +69,54 @@ func (p *Profile) cost() int {
 	return n
 }
 
-// Member is a member of a group. Its exported fields are stored, and only its Group may change them.
+// Member is a member of a group. Its exported fields are stored, except Session, and only its Group may change them.
 type Member struct {
 	Profile
-	Epoch, PreviousEpoch       int32
-	Target, Assigned, Revoking Partitions
-	// Acquired has the epoch in which the member received each partition in Assigned and Revoking.
-	Acquired map[ids.ShardID]int32
+	roster.Epochs
+	roster.Holdings[ids.ShardID]
+	roster.Session
 
-	rebalanceEnd   time.Time // when it must have revoked, rejoined or synced; zero if nothing is due
-	timeout        deadline.Entry[Member]
 	synced         bool      // a classic member is known to have finished its latest join
 	matchedAt      time.Time // when Matched was computed
 	matchedVersion uint64    // the metadata version that Matched was computed from
 }
 
 // reconcile moves m toward its target. owned is nil if the member did not report its partitions.
-func (g *Group) reconcile(env *Env, m *Member, owned *Partitions) {
-	mayOwn := func(s Partitions) bool { return len(s) > 0 && (owned == nil || slices.ContainsFunc(s, owned.contains)) }
-	if g.reconciled(m) || mayOwn(m.Revoking) {
+func (g *Group) reconcile(env *roster.Env, m *Member, owned *Partitions) {
+	if g.reconciled(m) {
 		return
 	}
-	g.releaseRevoked(m)
-	if m.Revoking = m.Assigned.without(m.Target); len(m.Revoking) > 0 {
-		m.Assigned, g.changed[m.ID] = m.Assigned.without(m.Revoking), true
-		if mayOwn(m.Revoking) {
-			m.rebalanceEnd = env.Now.Add(m.RebalanceTimeout)
-			return
-		}
-		g.releaseRevoked(m)
-	}
-	if m.Epoch != g.AssignmentEpoch {
-		m.PreviousEpoch, m.Epoch, g.changed[m.ID] = m.Epoch, g.AssignmentEpoch, true
-	}
-	if free := g.acquirable(m); len(free) > 0 {
-		for _, p := range free {
-			g.owned[p], m.Acquired[p] = true, m.Epoch
-		}
-		m.Assigned, g.changed[m.ID] = NewPartitions(append(free, m.Assigned...)), true
+	if m.Reconcile(m, &roster.Step[ids.ShardID]{
+		Epoch: g.AssignmentEpoch, Keep: m.Target, Owned: owned, RevokeBy: env.Now.Add(m.RebalanceTimeout),
+		Take: g.take, Free: g.free,
+	}) {
+		g.members.Touch(m)
 	}
 }
 
-func (g *Group) reconciled(m *Member) bool {
-	return m.Epoch == g.AssignmentEpoch && len(m.Revoking) == 0 && len(m.Assigned) == len(m.Target)
-}
+func (g *Group) reconciled(m *Member) bool { return m.Reconciled(&m.Epochs, g.AssignmentEpoch) }
 
-// acquirable returns the partitions in m's target that have no owner.
-func (g *Group) acquirable(m *Member) (free Partitions) {
-	for _, p := range m.Target {
-		if !g.owned[p] {
-			free = append(free, p)
-		}
-	}
+func (g *Group) isFree(p ids.ShardID) bool { return !g.owned[p] }
+
+func (g *Group) take(p ids.ShardID) bool {
+	free := g.isFree(p)
+	g.owned[p] = true
 	return free
 }
 
+func (g *Group) free(p ids.ShardID) { delete(g.owned, p) }
+
 func (g *Group) releaseRevoked(m *Member) {
-	for _, p := range m.Revoking {
-		delete(g.owned, p)
-		delete(m.Acquired, p)
-		g.changed[m.ID] = true
+	if m.ReleaseRevoked(m, g.free) {
+		g.members.Touch(m)
 	}
-	m.Revoking, m.rebalanceEnd = nil, time.Time{}
 }
 
 // renewSession restarts m's session and schedules its next timeout.
-func (g *Group) renewSession(env *Env, m *Member) {
-	next := env.Now.Add(env.SessionTimeout)
+func (g *Group) renewSession(env *roster.Env, m *Member) {
+	timeout := env.SessionTimeout
 	if m.Classic != nil {
-		next = env.Now.Add(m.Classic.SessionTimeout)
+		timeout = m.Classic.SessionTimeout
 	}
-	if !m.rebalanceEnd.IsZero() && m.rebalanceEnd.Before(next) {
-		next = m.rebalanceEnd
-	}
-	g.timeouts.Set(m, &m.timeout, next)
+	g.members.Renew(m, env.Now.Add(timeout))
 }

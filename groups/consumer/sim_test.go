@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -18,7 +19,7 @@ var simTopics = []string{"a", "b", "c"}
 
 // simClient is a consumer process. It knows only what the responses that reached it contained.
 type simClient struct {
-	Client
+	roster.Client
 	classic   bool
 	assignor  string
 	topics    []string
@@ -31,9 +32,9 @@ type simClient struct {
 type simulation struct {
 	t       *testing.T
 	rng     *rand.Rand
-	env     Env
+	env     roster.Env
 	g       *Group
-	topics  map[string]Topic
+	topics  map[string]roster.Topic
 	clients [6]*simClient
 	faults  bool
 
@@ -57,11 +58,11 @@ func TestSimulationNeverHasTwoOwners(t *testing.T) {
 }
 
 func newSimulation(t *testing.T, seed uint64) *simulation {
-	s := &simulation{t: t, rng: rand.New(rand.NewPCG(seed, 0)), topics: map[string]Topic{}}
+	s := &simulation{t: t, rng: rand.New(rand.NewPCG(seed, 0)), topics: map[string]roster.Topic{}}
 	s.members = map[string]*Member{}
-	s.env = Env{
+	s.env = roster.Env{
 		Now: time.Unix(1, 0), SessionTimeout: simTimeout, Fits: func(int, int) bool { return true },
-		Topic: func(name string) (Topic, bool) { return s.topics[name], s.topics[name].Partitions > 0 },
+		Topic: func(name string) (roster.Topic, bool) { return s.topics[name], s.topics[name].Partitions > 0 },
 	}
 	s.reload()
 	for i := range s.clients {
@@ -97,7 +98,7 @@ func (s *simulation) changeTopic() {
 		t.ID = ids.TopicID{byte(s.env.MetadataVersion)}
 	}
 	if t.Partitions += 1 + s.rng.IntN(3); s.fault() {
-		t = Topic{}
+		t = roster.Topic{}
 	}
 	s.topics[name] = t
 }
@@ -116,7 +117,7 @@ func (s *simulation) step() {
 	case 4, 5:
 		// The process ignores the result of leaving.
 		if c.InstanceID != "" {
-			_, _ = s.g.Heartbeat(&s.env, &Heartbeat{Client: c.Client, Epoch: StaticLeaveEpoch})
+			_, _ = s.g.Heartbeat(&s.env, &Heartbeat{Client: c.Client, Epoch: roster.StaticLeaveEpoch})
 		} else {
 			_ = s.g.Remove(s.env.Now, c.ID, "")
 		}
@@ -132,10 +133,10 @@ func (s *simulation) step() {
 // advance moves the clock. A member that times out is assumed to have stopped consuming.
 func (s *simulation) advance(d time.Duration) {
 	s.env.Now = s.env.Now.Add(d)
-	before := maps.Clone(s.g.members)
+	before := s.g.MemberIDs()
 	s.g.Expire(s.env.Now)
 	for _, c := range s.clients {
-		if before[c.ID] != nil && s.g.Member(c.ID) == nil {
+		if slices.Contains(before, c.ID) && s.g.Member(c.ID) == nil {
 			c.assigned, c.consuming = nil, nil
 		}
 	}
@@ -157,7 +158,7 @@ func (s *simulation) poll(c *simClient) {
 	case errcode.RebalanceInProgress:
 		c.sendAll = true
 	case errcode.UnknownMember, errcode.FencedMemberEpoch, errcode.UnreleasedInstanceID:
-		c.epoch, c.assigned, c.consuming, c.sendAll = JoinEpoch, nil, nil, true
+		c.epoch, c.assigned, c.consuming, c.sendAll = roster.JoinEpoch, nil, nil, true
 	default:
 		s.t.Fatalf("%+v: %v", c, err)
 	}
@@ -188,7 +189,7 @@ func (s *simulation) pollClassic(c *simClient) error {
 	generation, err := s.g.Join(&s.env, Profile{
 		Client: c.Client, Subscription: Subscription{Topics: c.topics}, RebalanceTimeout: simTimeout,
 		Classic: &Classic{SessionTimeout: simTimeout, Protocols: []Protocol{{Name: "sticky"}}},
-	}, c.epoch == JoinEpoch, c.consuming)
+	}, c.epoch == roster.JoinEpoch, c.consuming)
 	if err != nil || s.fault() {
 		return err
 	}
@@ -202,7 +203,7 @@ func (s *simulation) pollClassic(c *simClient) error {
 
 // receive starts consuming new partitions at once, and leaves revocations for later.
 func (c *simClient) receive(assigned Partitions) {
-	c.assigned, c.consuming = assigned, NewPartitions(slices.Concat(c.consuming, assigned))
+	c.assigned, c.consuming = assigned, roster.NewSet(slices.Concat(c.consuming, assigned))
 }
 
 func storedCopy(m *Member) *Member {
@@ -263,13 +264,13 @@ func (s *simulation) converge() {
 	}
 	for _, c := range s.clients {
 		missing -= len(c.consuming)
-		for id := range c.consuming.ByTopic() {
+		for id := range ByTopic(c.consuming) {
 			if !slices.ContainsFunc(c.topics, func(name string) bool { return s.topics[name].ID == id }) {
 				s.t.Fatalf("%+v consumes a topic that it does not subscribe to", c)
 			}
 		}
 	}
-	if s.g.State() != Stable || s.g.Size() != len(s.clients) || missing != 0 {
+	if s.g.State() != roster.Stable || s.g.Size() != len(s.clients) || missing != 0 {
 		s.t.Fatalf("%s with %d members and %d unconsumed partitions", s.g.State(), s.g.Size(), missing)
 	}
 }

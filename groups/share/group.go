@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/groups/consumer"
-	"github.com/felixlog/felix/internal/deadline"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -33,14 +33,14 @@ type Header struct {
 
 // Profile is the stored state of a member.
 type Profile struct {
-	ID, RackID, ClientID, ClientHost string
-	Topics                           []string // sorted and immutable
-	Epoch, PreviousEpoch             int32
-	JoinedMs                         int64 // Unix time; 0 if it joined before metadata version 3
+	roster.Client // without an instance ID
+	roster.Epochs
+	Topics   []string // sorted and immutable
+	JoinedMs int64    // Unix time; 0 if it joined before metadata version 3
 }
 
 func (p *Profile) cost() int {
-	n := memberCost + len(p.ID) + len(p.RackID) + len(p.ClientID) + len(p.ClientHost)
+	n := memberCost + p.TextBytes()
 	for _, name := range p.Topics {
 		n += nameCost + len(name)
 	}
@@ -49,38 +49,35 @@ func (p *Profile) cost() int {
 
 type member struct {
 	Profile
-	timeout deadline.Entry[member]
+	roster.Session
 }
 
 type subscribedTopic struct {
-	consumer.Topic          // zero if the topic does not exist
-	members        []string // sorted IDs
+	roster.Topic          // zero if the topic does not exist
+	members      []string // sorted IDs
 }
 
 // Group is a share group. It is not safe for concurrent use.
 type Group struct {
 	Header
 
-	members     map[string]*member
-	timeouts    deadline.Queue[member]
-	memberBytes int
-	changing    bool // between BeginSeek or BeginDeletion and EndChange
+	members  *roster.Roster[*member]
+	changing bool // between BeginSeek or BeginDeletion and EndChange
 
 	topics          map[string]*subscribedTopic // nil if the members have changed since the last Refresh
 	metadataVersion uint64                      // of topics
 
-	rebalance     consumer.Event  // since TakeRebalance
-	headerChanged bool            // since the last TakeChanges
-	changed       map[string]bool // IDs of the members changed or removed since then
+	rebalance     roster.Event // since TakeRebalance
+	headerChanged bool         // since the last TakeChanges
 }
 
 // New returns an empty group that has not been stored.
 func New() *Group {
-	return &Group{members: map[string]*member{}, changed: map[string]bool{}, headerChanged: true}
+	return &Group{members: roster.New[*member](), headerChanged: true}
 }
 
 // Load returns a group with the given stored state. All sessions start again.
-func Load(env *consumer.Env, h Header, members []Profile) *Group {
+func Load(env *roster.Env, h Header, members []Profile) *Group {
 	g := New()
 	for i := range members {
 		g.renewSession(env, g.put(&members[i]))
@@ -92,90 +89,82 @@ func Load(env *consumer.Env, h Header, members []Profile) *Group {
 
 // TakeChanges reports what has changed since the last call: the header, and the IDs of changed or removed members.
 func (g *Group) TakeChanges() (header bool, members []string) {
-	header, members = g.headerChanged, slices.Sorted(maps.Keys(g.changed))
-	g.headerChanged = false
-	clear(g.changed)
-	return header, members
+	header, g.headerChanged = g.headerChanged, false
+	return header, g.members.TakeChanged()
 }
 
 // Member returns the member with the given ID, or nil.
 func (g *Group) Member(id string) *Profile {
-	if m := g.members[id]; m != nil {
+	if m := g.members.Get(id); m != nil {
 		return &m.Profile
 	}
 	return nil
 }
 
 // MemberIDs returns the members' IDs, sorted.
-func (g *Group) MemberIDs() []string { return slices.Sorted(maps.Keys(g.members)) }
+func (g *Group) MemberIDs() []string { return g.members.IDs() }
 
 // Size returns the number of members.
-func (g *Group) Size() int { return len(g.members) }
+func (g *Group) Size() int { return g.members.Len() }
 
 // Bytes estimates the memory of the members and the used topics.
-func (g *Group) Bytes() int { return g.memberBytes + topicCost*len(g.Used) }
+func (g *Group) Bytes() int { return g.members.Bytes() + topicCost*len(g.Used) }
 
 // State returns Kafka's name for the group's state.
 func (g *Group) State() string {
-	if len(g.members) == 0 {
-		return consumer.Empty
+	if g.members.Len() == 0 {
+		return roster.Empty
 	}
-	return consumer.Stable
+	return roster.Stable
 }
 
 // Deadline returns when Expire is next due, or the zero time.
-func (g *Group) Deadline() time.Time { return g.timeouts.Next() }
+func (g *Group) Deadline() time.Time { return g.members.Deadline() }
 
 // Expire removes the members whose session has expired, and describes them.
-func (g *Group) Expire(now time.Time) (evictions []consumer.Event) {
-	for m := g.timeouts.PopExpired(now); m != nil; m = g.timeouts.PopExpired(now) {
-		evictions, g.rebalance = append(evictions, m.event(consumer.SessionTimedOut)), m.event(consumer.MemberTimedOut)
+func (g *Group) Expire(now time.Time) (evictions []roster.Event) {
+	for m, reason := range g.members.Expired(now) {
+		evictions, g.rebalance = append(evictions, m.Event(reason)), m.Event(roster.MemberTimedOut)
 		g.remove(m)
 	}
 	return evictions
 }
 
 // TakeRebalance returns the reason for a new assignment since the last call, if there is one.
-func (g *Group) TakeRebalance() (cause consumer.Event) {
-	cause, g.rebalance = g.rebalance, consumer.Event{}
+func (g *Group) TakeRebalance() (cause roster.Event) {
+	cause, g.rebalance = g.rebalance, roster.Event{}
 	return cause
 }
 
-func (p *Profile) event(reason string) consumer.Event {
-	return consumer.Event{Reason: reason, MemberID: p.ID, ClientID: p.ClientID, ClientHost: p.ClientHost}
-}
-
-func (g *Group) renewSession(env *consumer.Env, m *member) {
-	g.timeouts.Set(m, &m.timeout, env.Now.Add(env.SessionTimeout))
+func (g *Group) renewSession(env *roster.Env, m *member) {
+	g.members.Renew(m, env.Now.Add(env.SessionTimeout))
 }
 
 // put adds or replaces a member.
 func (g *Group) put(p *Profile) *member {
-	if old := g.members[p.ID]; old != nil {
+	if old := g.members.Get(p.ID); old != nil {
 		g.remove(old)
 	}
 	m := &member{Profile: *p}
-	g.members[m.ID] = m
-	g.memberChanged(m.ID, m.cost())
+	g.members.Add(m, m.cost())
+	g.membersChanged()
 	return m
 }
 
 func (g *Group) remove(m *member) {
-	delete(g.members, m.ID)
-	g.timeouts.Remove(&m.timeout)
-	g.memberChanged(m.ID, -m.cost())
+	g.members.Remove(m)
+	g.membersChanged()
 }
 
-func (g *Group) memberChanged(id string, bytes int) {
-	g.memberBytes += bytes
-	g.changed[id], g.topics = true, nil
+func (g *Group) membersChanged() {
+	g.topics = nil
 	g.advanceEpoch()
 }
 
 func (g *Group) advanceEpoch() { g.Epoch, g.headerChanged = g.Epoch+1, true }
 
 // Refresh brings the assignments up to date with the members and the metadata.
-func (g *Group) Refresh(env *consumer.Env) {
+func (g *Group) Refresh(env *roster.Env) {
 	if g.topics == nil {
 		g.indexSubscriptions()
 	} else if g.metadataVersion == env.MetadataVersion {
@@ -190,7 +179,7 @@ func (g *Group) Refresh(env *consumer.Env) {
 	}
 	if g.TopicsHash != hash.Sum64() {
 		g.TopicsHash = hash.Sum64()
-		g.rebalance = cmp.Or(g.rebalance, consumer.Event{Reason: consumer.TopicsChanged})
+		g.rebalance = cmp.Or(g.rebalance, roster.Event{Reason: roster.TopicsChanged})
 		g.advanceEpoch()
 	}
 }
@@ -198,7 +187,7 @@ func (g *Group) Refresh(env *consumer.Env) {
 func (g *Group) indexSubscriptions() {
 	g.topics = map[string]*subscribedTopic{}
 	for _, id := range g.MemberIDs() {
-		for _, name := range g.members[id].Topics {
+		for _, name := range g.members.Get(id).Topics {
 			if g.topics[name] == nil {
 				g.topics[name] = new(subscribedTopic)
 			}
@@ -213,7 +202,7 @@ func (g *Group) indexSubscriptions() {
 // adjacent slots, so that one slow member cannot stall it, and there is at least one slot for each member.
 func (g *Group) Assignment(id string) consumer.Partitions {
 	var list []ids.ShardID
-	for _, name := range g.members[id].Topics {
+	for _, name := range g.members.Get(id).Topics {
 		t := g.topics[name]
 		if t.Partitions == 0 {
 			continue
@@ -226,5 +215,5 @@ func (g *Group) Assignment(id string) consumer.Partitions {
 			list = append(list, ids.ShardID{Topic: t.ID, Partition: int32(slot * t.Partitions / slots)})
 		}
 	}
-	return consumer.NewPartitions(list)
+	return roster.NewSet(list)
 }

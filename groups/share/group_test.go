@@ -4,19 +4,19 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/ids"
 )
 
 func TestAssignmentFollowsMembersAndMetadata(t *testing.T) {
-	var topic consumer.Topic
-	env := &consumer.Env{Topic: func(string) (consumer.Topic, bool) { return topic, true }}
+	var topic roster.Topic
+	env := &roster.Env{Topic: func(string) (roster.Topic, bool) { return topic, true }}
 	var members []Profile
 	for n := 1; n <= 30; n++ {
 		members = append(members, Profile{ID: strconv.Itoa(n), Topics: []string{"jobs"}})
 		g := Load(env, Header{}, members)
 		for i := 2; i < 26; i++ { // alternately add a partition and recreate the topic
-			topic = consumer.Topic{ID: ids.TopicID{15: byte((i + 1) / 2)}, Partitions: i / 2}
+			topic = roster.Topic{ID: ids.TopicID{15: byte((i + 1) / 2)}, Partitions: i / 2}
 			env.MetadataVersion++
 			before := g.Epoch
 			if g.Refresh(env); g.Epoch == before {
@@ -27,7 +27,7 @@ func TestAssignmentFollowsMembersAndMetadata(t *testing.T) {
 	}
 }
 
-func checkAssignments(t *testing.T, g *Group, topic consumer.Topic) {
+func checkAssignments(t *testing.T, g *Group, topic roster.Topic) {
 	t.Helper()
 	readers := map[ids.ShardID]int{}
 	for _, id := range g.MemberIDs() {

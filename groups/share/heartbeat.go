@@ -7,18 +7,13 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
 
 // MaxMemberIDBytes is the length of the longest member ID.
 const MaxMemberIDBytes = 36
-
-var (
-	errUnknownMember = errcode.New(errcode.UnknownMember, "not a member of the group")
-	errFencedEpoch   = errcode.New(errcode.FencedMemberEpoch, "wrong member epoch; rejoin the group")
-	errFull          = errcode.New(errcode.GroupMaxSizeReached, "the group has reached its member or memory limit")
-)
 
 // Heartbeat is a member's request. Topics may be unsorted, and is nil if it has not changed.
 type Heartbeat struct {
@@ -32,28 +27,28 @@ func (r *Heartbeat) Validate() error {
 	switch {
 	case strings.TrimSpace(r.ID) == "" || len(r.ID) > MaxMemberIDBytes:
 		return errcode.Newf(errcode.InvalidRequest, "the member ID must have 1 to %d bytes", MaxMemberIDBytes)
-	case r.Epoch < consumer.LeaveEpoch:
+	case r.Epoch < roster.LeaveEpoch:
 		return errcode.Newf(errcode.InvalidRequest, "the member epoch must be at least -1")
-	case r.Epoch == consumer.JoinEpoch && len(r.Topics) == 0:
+	case r.Epoch == roster.JoinEpoch && len(r.Topics) == 0:
 		return errcode.Newf(errcode.InvalidRequest, "a joining member must subscribe to a topic")
 	}
 	return nil
 }
 
 // Heartbeat applies a valid request. If it returns an error, the group is unchanged.
-func (g *Group) Heartbeat(env *consumer.Env, r *Heartbeat) (res consumer.Response, err error) {
-	m := g.members[r.ID]
+func (g *Group) Heartbeat(env *roster.Env, r *Heartbeat) (res consumer.Response, err error) {
+	m := g.members.Get(r.ID)
 	switch {
-	case r.Epoch == consumer.JoinEpoch:
+	case r.Epoch == roster.JoinEpoch:
 		err = g.checkUsable()
 	case m == nil:
-		err = errUnknownMember
-	case r.Epoch == consumer.LeaveEpoch:
-		g.rebalance = m.event(consumer.MemberLeft)
+		err = roster.ErrUnknownMember
+	case r.Epoch == roster.LeaveEpoch:
+		g.rebalance = m.Event(roster.MemberLeft)
 		g.remove(m)
 		return consumer.Response{MemberID: r.ID, Epoch: r.Epoch}, nil
 	case r.Epoch != m.Epoch && r.Epoch != m.PreviousEpoch: // the member may have missed a response
-		err = errFencedEpoch
+		err = roster.ErrFencedEpoch
 	}
 	if err == nil {
 		m, err = g.update(env, m, r)
@@ -64,7 +59,8 @@ func (g *Group) Heartbeat(env *consumer.Env, r *Heartbeat) (res consumer.Respons
 	g.renewSession(env, m)
 	g.Refresh(env)
 	if m.Epoch != g.Epoch {
-		m.PreviousEpoch, m.Epoch, g.changed[m.ID] = r.Epoch, g.Epoch, true
+		m.PreviousEpoch, m.Epoch = r.Epoch, g.Epoch
+		g.members.Touch(m)
 	}
 	res = consumer.Response{MemberID: m.ID, Epoch: m.Epoch}
 	if r.Epoch != m.Epoch || r.Topics != nil {
@@ -74,12 +70,12 @@ func (g *Group) Heartbeat(env *consumer.Env, r *Heartbeat) (res consumer.Respons
 }
 
 // update applies r's subscription to m, which is nil for a new member.
-func (g *Group) update(env *consumer.Env, m *member, r *Heartbeat) (*member, error) {
+func (g *Group) update(env *roster.Env, m *member, r *Heartbeat) (*member, error) {
 	p, more := r.Profile, 0
 	if m != nil {
 		p.Topics, p.RackID, p.JoinedMs, more = m.Topics, cmp.Or(p.RackID, m.RackID), m.JoinedMs, -m.cost()
-	} else if env.MaxMembers > 0 && len(g.members) >= env.MaxMembers {
-		return nil, errFull
+	} else if !env.Admits(g.members.Len()) {
+		return nil, roster.ErrFull
 	}
 	if r.Topics != nil {
 		p.Topics = slices.Clone(slices.Compact(slices.Sorted(slices.Values(r.Topics))))
@@ -94,7 +90,7 @@ func (g *Group) update(env *consumer.Env, m *member, r *Heartbeat) (*member, err
 		}
 	}
 	if more += p.cost() + topicCost*len(added); more > 0 && !env.Fits(g.Bytes(), more) {
-		return nil, errFull
+		return nil, roster.ErrFull
 	}
 	if len(added) > 0 {
 		g.Counts = maps.Collect(maps.All(g.Counts))
@@ -103,10 +99,10 @@ func (g *Group) update(env *consumer.Env, m *member, r *Heartbeat) (*member, err
 		}
 	}
 	g.addTopics(&g.Used, added)
-	if m == nil || r.Epoch == consumer.JoinEpoch || !slices.Equal(m.Topics, p.Topics) {
-		g.rebalance = p.event(consumer.SubscriptionChanged)
-		if r.Epoch == consumer.JoinEpoch {
-			g.rebalance.Reason = consumer.MemberJoined
+	if m == nil || r.Epoch == roster.JoinEpoch || !slices.Equal(m.Topics, p.Topics) {
+		g.rebalance = p.Event(roster.SubscriptionChanged)
+		if r.Epoch == roster.JoinEpoch {
+			g.rebalance.Reason = roster.MemberJoined
 		}
 		m = g.put(&p)
 	}

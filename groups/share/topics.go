@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -27,13 +27,13 @@ func (g *Group) checkUsable() error {
 }
 
 // BeginSeek marks topics as used by an empty group. Joins and other changes fail until EndChange.
-func (g *Group) BeginSeek(env *consumer.Env, topics []ids.TopicID) error {
+func (g *Group) BeginSeek(env *roster.Env, topics []ids.TopicID) error {
 	if err := g.checkUsable(); err != nil {
 		return err
 	}
 	added := without(topics, func(id ids.TopicID) bool { return contains(g.Used, id) })
 	if len(added) > 0 && !env.Fits(g.Bytes(), topicCost*len(added)) {
-		return errFull
+		return roster.ErrFull
 	}
 	g.addTopics(&g.Used, added)
 	g.changing = true
@@ -68,7 +68,7 @@ func (g *Group) Forget(deleted func(ids.TopicID) bool) {
 }
 
 // Unused reports whether the group has no members, no queues and no change in progress.
-func (g *Group) Unused() bool { return len(g.members) == 0 && len(g.Used) == 0 && !g.changing }
+func (g *Group) Unused() bool { return g.members.Len() == 0 && len(g.Used) == 0 && !g.changing }
 
 func (g *Group) addTopics(set *[]ids.TopicID, added []ids.TopicID) {
 	if len(added) > 0 {

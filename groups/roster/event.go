@@ -1,4 +1,4 @@
-package consumer
+package roster
 
 // Event explains to an operator why a member was removed or why a group rebalances. Groups of all types use it.
 type Event struct {
