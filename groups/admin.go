@@ -35,11 +35,9 @@ func (c *Coordinator) List(tenant string, incarnation uint64, yield func(Listing
 }
 
 func (e *groupEntry) listing() Listing {
-	if e.share != nil {
-		return Listing{Group: e.key.Group, ProtocolType: shareType, State: e.share.State(), Type: shareType}
-	}
-	if e.consumer != nil {
-		return Listing{Group: e.key.Group, ProtocolType: consumerType, State: e.consumer.State(), Type: "consumer"}
+	if g := e.assigned(); g != nil {
+		t := g.groupType()
+		return Listing{Group: e.key.Group, ProtocolType: t.protocolType, State: g.State(), Type: t.name}
 	}
 	return Listing{Group: e.key.Group, ProtocolType: e.g.protocolType, State: e.g.stateName(), Type: "classic"}
 }
@@ -52,11 +50,8 @@ func (c *Coordinator) Describe(k Key) (Description, error) {
 		if e == nil {
 			return ErrGroupNotFound
 		}
-		if e.share != nil {
-			return errShareGroup
-		}
-		if e.consumer != nil {
-			return errNotClassicGroup
+		if e.assigned() != nil {
+			return e.wrongType()
 		}
 		d = e.g.describe()
 		return nil
@@ -95,7 +90,7 @@ func (s *shard) subscriptionFilterLocked(e *groupEntry) (func(ids.TopicID) bool,
 	if e.empty() {
 		return none, nil
 	}
-	if e.consumer == nil && e.g.protocolType != consumerType {
+	if e.offsetGroup() == nil && e.g.protocolType != consumerType {
 		return nil, ErrNonEmptyGroup
 	}
 	names, ok := e.subscriptions()

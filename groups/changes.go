@@ -10,7 +10,7 @@ type Change struct {
 	Partition int32
 	Offset    *StoredOffset
 	Group     *StoredGroup
-	// Opaque marks a record that changes no committed offset or classic group: a consumer or share group, a
+	// Opaque marks a record that changes no committed offset or classic group: a group of another type, a
 	// group's user, or an offset in an open transaction, which a commit writes again.
 	Opaque bool
 }

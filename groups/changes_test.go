@@ -13,8 +13,8 @@ func FuzzParseChange(f *testing.F) {
 	f.Add(appendGroupKey(nil, k), appendGroupValue(nil, &groupRecord{Generation: 1}))
 	f.Add(appendOffsetKey(nil, k, ids.TopicID{1}, 2), appendOffsetValue(nil, &offset{offset: 7}))
 	member := &consumer.Member{Assigned: consumer.Partitions{{Partition: 1}}}
-	f.Add(appendConsumerKey(nil, k, "m"), encodeConsumerMember(member))
-	f.Add(appendConsumerKey(nil, k, ""), encodeConsumerHeader(consumer.Header{Epoch: 2}))
+	f.Add(appendMemberKey(nil, kindConsumer, k, "m"), encodeConsumerMember(member))
+	f.Add(appendMemberKey(nil, kindConsumer, k, ""), encodeConsumerHeader(consumer.Header{Epoch: 2}))
 	f.Add(appendTxnOffsetKey(nil, k, ids.TopicID{1}, 2, 24), appendTxnOffsetValue(nil, new(txnProducer), new(offset)))
 	env := &roster.Env{Topic: func(string) (roster.Topic, bool) { return roster.Topic{Partitions: 4}, true }}
 	f.Fuzz(func(t *testing.T, key, value []byte) {

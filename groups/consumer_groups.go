@@ -10,7 +10,6 @@ import (
 	"github.com/felixlog/felix/groups/consumer"
 	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/internal/ids"
 )
 
 const (
@@ -21,10 +20,7 @@ const (
 	maxNameBytes      = 1<<15 - 1 // a string in a non-flexible Kafka message
 )
 
-var (
-	errNotConsumerGroup = errcode.New(errcode.GroupIDNotFound, "groups: the group uses the classic protocol")
-	errNotClassicGroup  = errcode.New(errcode.GroupIDNotFound, "groups: the group uses the consumer protocol")
-)
+var errEmptyGroupID = errcode.New(errcode.InvalidRequest, "the group id must not be empty")
 
 // ConsumerHeartbeatRequest is a Kafka ConsumerGroupHeartbeat request.
 type ConsumerHeartbeatRequest struct {
@@ -44,7 +40,7 @@ type ConsumerHeartbeatResult struct {
 }
 
 // ConsumerHeartbeat handles a heartbeat of the consumer protocol (KIP-848), and calls done once the state in the
-// response is committed. A joining member creates the group, or converts it if it is a classic group.
+// response is committed. A joining member creates the group, or converts a classic or an empty Streams group.
 func (c *Coordinator) ConsumerHeartbeat(r *ConsumerHeartbeatRequest, done func(ConsumerHeartbeatResult)) {
 	if r.AssignMemberID && r.ID == "" && r.Epoch == roster.JoinEpoch {
 		r.ID = rand.Text()
@@ -63,7 +59,7 @@ func (c *Coordinator) ConsumerHeartbeat(r *ConsumerHeartbeatRequest, done func(C
 
 func (c *Coordinator) validateHeartbeat(r *ConsumerHeartbeatRequest) error {
 	if strings.TrimSpace(r.Group) == "" {
-		return errcode.Newf(errcode.InvalidRequest, "the group id must not be empty")
+		return errEmptyGroupID
 	}
 	return cmp.Or(checkNames(r.Group, r.ID, r.InstanceID, r.RackID), checkNames(r.Topics...), r.Validate())
 }
@@ -108,8 +104,8 @@ func (s *shard) consumerHeartbeatLocked(r *ConsumerHeartbeatRequest, done func(C
 	if err != nil {
 		return err
 	}
-	if e.share != nil {
-		return errShareGroup
+	if e.share != nil || e.streams != nil && !e.empty() {
+		return e.wrongType()
 	}
 	res, err := s.stepHeartbeatLocked(e, &r.Heartbeat)
 	s.applyEffectsLocked(e, &effects{})
@@ -148,31 +144,6 @@ func (c *Coordinator) consumerEnv(e *groupEntry, now time.Time) *roster.Env {
 	}
 }
 
-// checkCommit validates an offset commit to a group of any type.
-func (e *groupEntry) checkCommit(now time.Time, r *CommitRequest) error {
-	if e.share != nil {
-		return errShareGroup
-	}
-	if e.consumer == nil {
-		return e.g.checkCommit(now, r.MemberID, r.InstanceID, r.Generation)
-	}
-	partitions := make([]ids.ShardID, len(r.Offsets))
-	for i := range r.Offsets {
-		partitions[i] = ids.ShardID{Topic: r.Offsets[i].Topic, Partition: r.Offsets[i].Partition}
-	}
-	return e.consumer.CheckCommit(r.MemberID, r.Generation, r.ClassicOnly, partitions)
-}
-
-// CheckMemberEpoch validates the member in an OffsetFetch request. Classic and missing groups accept any member.
-func (c *Coordinator) CheckMemberEpoch(k Key, member string, epoch int32) error {
-	return c.do(k, func(s *shard) error {
-		if e := s.findLocked(k); e != nil && e.consumer != nil {
-			return e.consumer.CheckEpoch(member, epoch)
-		}
-		return nil
-	})
-}
-
 // ConsumerDescription is the result of DescribeConsumer.
 type ConsumerDescription struct {
 	consumer.Header
@@ -180,7 +151,7 @@ type ConsumerDescription struct {
 	Members         []consumer.Member // without Acquired; Revoking is merged into Assigned
 }
 
-// DescribeConsumer describes a consumer group. It fails with GroupIDNotFound for a missing or classic group.
+// DescribeConsumer describes a consumer group. It fails with GroupIDNotFound for a missing group or one of another type.
 func (c *Coordinator) DescribeConsumer(k Key) (ConsumerDescription, error) {
 	var d ConsumerDescription
 	err := c.do(k, func(s *shard) error {
@@ -188,12 +159,9 @@ func (c *Coordinator) DescribeConsumer(k Key) (ConsumerDescription, error) {
 		if e == nil {
 			return ErrGroupNotFound
 		}
-		if e.share != nil {
-			return errShareGroup
-		}
 		g := e.consumer
 		if g == nil {
-			return errNotConsumerGroup
+			return e.wrongType()
 		}
 		d = ConsumerDescription{Header: g.Header, State: g.State(), Assignor: g.Assignor()}
 		for _, m := range g.Members() {

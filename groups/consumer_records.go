@@ -12,65 +12,32 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// queueMemberLocked queues a record of e's consumer or share group: a member's, or the header if member is "". A nil
-// value is a tombstone. The state machine cannot undo a step, so a rejected write reloads the shard.
-func (s *shard) queueMemberLocked(e *groupEntry, member string, value []byte) {
-	if e.share != nil {
-		s.key = appendShareKey(s.key[:0], e.key, member)
-	} else {
-		s.key = appendConsumerKey(s.key[:0], e.key, member)
-	}
-	s.tx.Put(s.key, value)
-	s.tx.ReloadIfRejected()
+// consumerGroup is the offsetGroup of a consumer group.
+type consumerGroup struct{ *consumer.Group }
+
+func (consumerGroup) groupType() *groupType { return consumerGroups }
+
+func (g consumerGroup) lastChange() (epoch int32, ms int64) { return g.Epoch, g.ChangedAt }
+
+func (g consumerGroup) checkCommit(_ *roster.Env, r *CommitRequest) error {
+	return g.CheckCommit(r.MemberID, r.Generation, r.ClassicOnly, r.partitions())
 }
 
-// queueConsumerChangesLocked queues the records that the last step of e's consumer group changed.
-func (s *shard) queueConsumerChangesLocked(e *groupEntry) {
-	g := e.consumer
-	header, members := g.TakeChanges()
-	if header {
-		s.queueUserLocked(e)
-		if e.empty() {
-			g.ChangedAt = s.c.opts.stampMs() // the retention of its offsets starts now
-		}
-		s.queueMemberLocked(e, "", encodeConsumerHeader(g.Header))
-		if g.AssignmentEpoch == g.Epoch {
-			s.c.metrics.assignments.Inc()
-		}
+func (g consumerGroup) queueHeaderLocked(s *shard, e *groupEntry) {
+	if g.Size() == 0 {
+		g.ChangedAt = s.c.opts.stampMs() // the retention of its offsets starts now
 	}
-	for _, id := range members {
-		var value []byte
-		if m := g.Member(id); m != nil {
-			value = encodeConsumerMember(m)
-		}
-		s.queueMemberLocked(e, id, value)
+	s.queueMemberLocked(e, "", encodeConsumerHeader(g.Header))
+	if g.AssignmentEpoch == g.Epoch {
+		s.c.metrics.assignments.Inc()
 	}
 }
 
-// dropConsumerLocked deletes e's consumer group, if any, and keeps its offsets.
-func (s *shard) dropConsumerLocked(e *groupEntry) {
-	if e.consumer == nil {
-		return
+func (g consumerGroup) encodeMember(id string) []byte {
+	if m := g.Member(id); m != nil {
+		return encodeConsumerMember(m)
 	}
-	for _, m := range e.consumer.Members() {
-		s.queueMemberLocked(e, m.ID, nil)
-	}
-	s.queueMemberLocked(e, "", nil)
-	e.consumer = nil
-}
-
-// memberRecords holds the latest replayed records of a consumer or share group, by member ID. The header has ID "".
-type memberRecords map[string][]byte
-
-func (r *memberRecords) replay(member string, value []byte) {
-	if value == nil {
-		delete(*r, member)
-		return
-	}
-	if *r == nil {
-		*r = memberRecords{}
-	}
-	(*r)[member] = bytes.Clone(value)
+	return nil
 }
 
 // restoreConsumer builds a consumer group from its replayed records.
@@ -79,22 +46,11 @@ func restoreConsumer(env *roster.Env, records memberRecords) (*consumer.Group, e
 	if err != nil {
 		return nil, err
 	}
-	var members []*consumer.Member
-	for id, value := range records {
-		if id == "" {
-			continue
-		}
-		m, err := parseConsumerMember(id, value)
-		if err != nil {
-			return nil, err
-		}
-		members = append(members, m)
+	members, err := records.parseMembers(parseConsumerMember)
+	if err != nil {
+		return nil, err
 	}
 	return consumer.Load(env, header, members)
-}
-
-func appendConsumerKey(dst []byte, k Key, member string) []byte {
-	return appendBytes(appendGroupID(append(dst, versionOf(k), kindConsumer), k), member)
 }
 
 func encodeConsumerHeader(h consumer.Header) []byte {

@@ -38,7 +38,7 @@ type Coordinator struct {
 	shards  *projection.Shards[*shard]
 
 	cancel context.CancelFunc
-	wg     sync.WaitGroup // for expireLoop
+	wg     sync.WaitGroup // for expireLoop, and the creation of internal topics
 	groups *budget.Budget // counts the groups in all shards
 
 	applyMu sync.Mutex      // serializes Apply

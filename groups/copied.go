@@ -51,7 +51,7 @@ func (s *shard) copyOffsetsLocked(r *CopyRequest) (res CopyResult, _ error) {
 		if len(r.Offsets) == 0 {
 			return res, nil
 		}
-		return res, errShareGroup
+		return res, e.wrongType()
 	}
 	res.HasMembers = e != nil && !e.empty()
 	latest := s.latestOffsetsLocked(e)
@@ -129,7 +129,7 @@ func (s *shard) deleteCopiedLocked(
 
 // hasHadMembers reports whether a consumer has joined the group. It may have started from a copied offset without
 // having committed one yet.
-func (e *groupEntry) hasHadMembers() bool { return e.hasRecord || e.consumer != nil || !e.idle() }
+func (e *groupEntry) hasHadMembers() bool { return e.hasRecord || e.assigned() != nil || !e.idle() }
 
 // latestOffsetsLocked returns the offsets that e, which may be nil, has once its pending records are committed. The
 // caller must not modify the result.

@@ -1,6 +1,6 @@
 // Package groups implements the coordinator for Kafka's consumer groups: membership, rebalances, assignments
-// and committed offsets. This comment describes the classic protocol; see package consumer for KIP-848. Both types of
-// group share one ID space, and a group keeps its offsets when it changes type.
+// and committed offsets. This comment describes the classic protocol; see package consumer for KIP-848, and package
+// streams for KIP-1071. These types share one ID space, and a group keeps its offsets when it changes type.
 // Share groups (package share) are in the same ID space, but have no offsets here and never change type.
 //
 // This package may change in any release; see docs/reference/compatibility.md.

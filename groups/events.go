@@ -4,6 +4,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/groups/roster"
+	"github.com/felixlog/felix/groups/streams"
 )
 
 // maxLoggedBytes limits each text in a log entry that a client has chosen.
@@ -18,6 +19,9 @@ func (m *member) event(reason string) roster.Event {
 func (c *Coordinator) logEvents(k Key, fx *effects) {
 	c.metrics.memberTimeouts.Add(float64(len(fx.evictions)))
 	for _, e := range fx.evictions {
+		if e.Reason == streams.Disconnected {
+			c.metrics.disconnects.Inc()
+		}
 		c.events.Info("removed a member from its group", eventFields(k, e)...)
 	}
 	if fx.rebalance.Reason != "" {

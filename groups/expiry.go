@@ -80,14 +80,14 @@ func (s *shard) expireGroupLocked(e *groupEntry) {
 func (s *shard) expiredOffsetsLocked(e *groupEntry, now time.Time) []offsetKey {
 	var since int64 // Unix ms; -1 means each offset's commit time
 	subscribed := func(ids.TopicID) bool { return false }
-	switch {
-	case e.empty() && e.consumer != nil:
-		since = e.consumer.ChangedAt
+	switch g := e.offsetGroup(); {
+	case e.empty() && g != nil:
+		_, since = g.lastChange()
 	case e.empty() && e.g.protocolType != "":
 		since = e.g.changedAt
 	case e.empty():
 		since = -1
-	case e.consumer != nil, e.g.state == stateStable && e.g.protocolType == consumerType:
+	case g != nil, e.g.state == stateStable && e.g.protocolType == consumerType:
 		since = -1
 		var err error
 		if subscribed, err = s.subscriptionFilterLocked(e); err != nil {

@@ -81,7 +81,7 @@ func (f recordFixtures) pinOffsets() {
 
 func (f recordFixtures) pinConsumerGroup() {
 	pin := func(name, member string, value []byte) []byte {
-		key := appendConsumerKey(nil, f.group, member)
+		key := appendMemberKey(nil, kindConsumer, f.group, member)
 		return f.pin(name, recordKey{kind: kindConsumer, member: []byte(member)}, key, value)
 	}
 	header := consumer.Header{Epoch: 11, AssignmentEpoch: 12, TopicsHash: 13, ChangedAt: 14}
@@ -111,7 +111,7 @@ func (f recordFixtures) pinConsumerGroup() {
 
 func (f recordFixtures) pinShareGroup() {
 	pin := func(name, member string, value []byte) []byte {
-		key := appendShareKey(nil, f.group, member)
+		key := appendMemberKey(nil, kindShare, f.group, member)
 		return f.pin(name, recordKey{kind: kindShare, member: []byte(member)}, key, value)
 	}
 	header := share.Header{Epoch: 11, TopicsHash: 12, Used: []ids.TopicID{{13}, {14}}, Deleting: []ids.TopicID{{14}}}

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/felixlog/felix/groups/roster"
+	"github.com/felixlog/felix/groups/streams"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -81,7 +82,7 @@ func (h *lagHolder) divide(limit int, use func(part *lagHolder, limit int) int) 
 
 // Collect implements prometheus.Collector.
 func (m *collector) Collect(ch chan<- prometheus.Metric) {
-	states := map[string]int{roster.Assigning: 0, roster.Reconciling: 0}
+	states := map[string]int{roster.Assigning: 0, roster.Reconciling: 0, streams.NotReady: 0}
 	for _, name := range stateNames[:stateDead] {
 		states[name] = 0
 	}
@@ -261,7 +262,7 @@ func (c *Coordinator) readEnds(topics []ids.TopicID) logEnds {
 // Many clients commit only after a record, and the older records may have been skipped on purpose.
 func (s *shard) eachUncommittedLocked(e *groupEntry, img *metadata.Image, visit func(*metadata.Topic, uncommitted)) {
 	// A consumer that assigns its partitions itself never joins, and may read only some.
-	if e.removed || e.consumer == nil && e.g.protocolType != consumerType {
+	if e.removed || e.offsetGroup() == nil && e.g.protocolType != consumerType {
 		return
 	}
 	type commits struct {

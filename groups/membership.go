@@ -20,12 +20,19 @@ func (c *Coordinator) Join(r *JoinRequest, done func(*JoinResult)) {
 		if err != nil {
 			return err
 		}
-		if e.share != nil {
-			return ErrInconsistentProtocol
-		}
-		if e.consumer != nil {
-			if !e.empty() {
+		if e.assigned() != nil {
+			// These checks come first, so that a request that cannot succeed does not convert the group.
+			switch {
+			case e.share != nil, e.streams != nil && !e.empty():
+				return ErrInconsistentProtocol
+			case r.SessionTimeout < c.limits.minSession || r.SessionTimeout > c.limits.maxSession:
+				return ErrInvalidSessionTimeout
+			case r.ProtocolType == "" || len(r.Protocols) == 0:
+				return ErrInconsistentProtocol
+			case !e.empty():
 				return s.joinConsumerLocked(e, r, done)
+			case r.MemberID != "":
+				return ErrUnknownMember
 			}
 			s.downgradeLocked(e)
 		}

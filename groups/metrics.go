@@ -10,13 +10,14 @@ import (
 )
 
 type metrics struct {
-	rebalances                  prometheus.Counter
-	assignments, memberTimeouts prometheus.Counter
-	commits                     *prometheus.CounterVec
-	committed                   prometheus.Counter
-	offsetsExpired              prometheus.Counter
-	writeFailures, loadFailures prometheus.Counter
-	loadSeconds                 prometheus.Histogram
+	rebalances                    prometheus.Counter
+	assignments, memberTimeouts   prometheus.Counter
+	disconnects, creationFailures prometheus.Counter
+	commits                       *prometheus.CounterVec
+	committed                     prometheus.Counter
+	offsetsExpired                prometheus.Counter
+	writeFailures, loadFailures   prometheus.Counter
+	loadSeconds                   prometheus.Histogram
 }
 
 func newMetrics(reg prometheus.Registerer, c *Coordinator) *metrics {
@@ -28,11 +29,19 @@ func newMetrics(reg prometheus.Registerer, c *Coordinator) *metrics {
 		}),
 		assignments: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_kafka_group_target_assignments_total",
-			Help: "Target assignments computed for Kafka groups that use the consumer protocol.",
+			Help: "Target assignments computed for Kafka groups that use the consumer or Streams protocol.",
 		}),
 		memberTimeouts: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_kafka_group_member_timeouts_total",
 			Help: "Members removed from Kafka groups of any type by a session or rebalance timeout.",
+		}),
+		disconnects: f.NewCounter(prometheus.CounterOpts{
+			Name: "felix_kafka_group_member_disconnects_total",
+			Help: "Members of Streams groups that timed out early, because they had closed their connection.",
+		}),
+		creationFailures: f.NewCounter(prometheus.CounterOpts{
+			Name: "felix_kafka_group_topic_creation_failures_total",
+			Help: "Failed attempts to create the internal topics of a Streams group. See felixctl group describe.",
 		}),
 		commits: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "felix_kafka_offset_commits_total",

@@ -14,8 +14,8 @@ import (
 var errCannotUpgrade = errcode.New(errcode.GroupIDNotFound,
 	"groups: the classic group's members use a custom protocol or assignor; stop them before switching protocols")
 
-// upgradeLocked converts e's classic group, which may be new or empty, to a consumer group that r joins. If r is
-// rejected, the classic group is unchanged.
+// upgradeLocked converts e's classic group, which may be new or empty, to a consumer group that r joins. It also
+// replaces an empty Streams group. If r is rejected, the group is unchanged.
 func (s *shard) upgradeLocked(env *roster.Env, e *groupEntry, r *consumer.Heartbeat) (consumer.Response, error) {
 	g, err := e.g.toConsumer(env)
 	if err != nil {
@@ -25,14 +25,8 @@ func (s *shard) upgradeLocked(env *roster.Env, e *groupEntry, r *consumer.Heartb
 	if err != nil {
 		return res, err
 	}
-	var fx effects
-	// The classic group is replaced below, so nothing else would respond to its pending joins and syncs.
-	e.g.abort(ErrRebalanceInProgress, &fx)
-	s.respondLocked(fx.responses)
-	if e.hasRecord {
-		s.tx.Put(appendGroupKey(nil, e.key), nil)
-	}
-	e.g, e.consumer, e.hasRecord = newGroup(e.key, &e.limits), g, false
+	s.vacateLocked(e)
+	e.consumer = g
 	for _, m := range g.Members() {
 		if m.Classic != nil {
 			s.queueMemberLocked(e, m.ID, encodeConsumerMember(m))
@@ -94,11 +88,14 @@ func (m *member) toProfile(env *roster.Env) (p consumer.Profile, owned consumer.
 	}, owned, ok
 }
 
-// downgradeLocked converts e's consumer group, which is empty or can be downgraded, to a classic group.
+// downgradeLocked converts e's offsetGroup to a classic group. It must be empty, or a consumer group that can be
+// downgraded.
 func (s *shard) downgradeLocked(e *groupEntry) {
-	members, now := e.consumer.Members(), s.tx.Now()
-	rec := &groupRecord{Generation: e.consumer.Epoch, ProtocolType: consumerType, ChangedAt: e.consumer.ChangedAt}
-	if len(members) > 0 {
+	var members []*consumer.Member
+	now, rec := s.tx.Now(), &groupRecord{ProtocolType: consumerType}
+	rec.Generation, rec.ChangedAt = e.offsetGroup().lastChange()
+	if !e.empty() {
+		members = e.consumer.Members()
 		rec.Protocol = e.consumer.CommonProtocol(members[0].Classic.Protocols)
 	}
 	for _, m := range members {
@@ -112,7 +109,7 @@ func (s *shard) downgradeLocked(e *groupEntry) {
 	for _, m := range members {
 		e.g.setProtocols(e.g.byID[m.ID], m.Classic.Protocols)
 	}
-	s.dropConsumerLocked(e)
+	s.dropAssignedLocked(e)
 	s.queueGroupLocked(e)
 	if len(members) > 0 {
 		// A member must learn that it is the leader, which watches the topics for changes. No request is waiting, so
@@ -127,9 +124,7 @@ func (s *shard) downgradeLocked(e *groupEntry) {
 func (s *shard) joinConsumerLocked(e *groupEntry, r *JoinRequest, done func(*JoinResult)) error {
 	id := cmp.Or(strings.Clone(r.MemberID), newMemberID(r))
 	switch {
-	case r.SessionTimeout < s.c.limits.minSession || r.SessionTimeout > s.c.limits.maxSession:
-		return ErrInvalidSessionTimeout
-	case r.ProtocolType != consumerType || len(r.Protocols) == 0:
+	case r.ProtocolType != consumerType:
 		return ErrInconsistentProtocol
 	case len(id) > maxStoredName:
 		return ErrUnknownMember

@@ -200,7 +200,7 @@ func (s *shard) groupForCommitLocked(r *CommitRequest) (*groupEntry, error) {
 	if err != nil {
 		return nil, err
 	}
-	return e, e.checkCommit(s.tx.Now(), r)
+	return e, s.checkCommitLocked(e, r)
 }
 
 // queueCommitLocked queues the log record for o, one of the offsets in r.
@@ -292,7 +292,7 @@ func (s *shard) deleteOffsetsLocked(k Key, list []TopicPartition, done func(erro
 		return ErrGroupNotFound
 	}
 	if e.share != nil {
-		return errShareGroup
+		return e.wrongType()
 	}
 	if err := checkOffsetKeys(k, len(list)); err != nil {
 		return err

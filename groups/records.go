@@ -41,8 +41,10 @@ const (
 	kindUser     = 4 // the user that a group is charged to
 	kindConsumer = 8 // the header or a member of a consumer group
 
-	kindTxnOffset = 16 // an offset in an open transaction
-	kindShare     = 32 // the header or a member of a share group
+	kindTxnOffset = 16  // an offset in an open transaction
+	kindShare     = 32  // the header or a member of a share group
+	kindStreams   = 64  // the header or a member of a Streams group
+	kindTopology  = 128 // the topology of a Streams group
 )
 
 // Limits on the lengths in a decoded record. They are far above anything that the coordinator accepts.
@@ -113,7 +115,7 @@ func appendTxnOffsetKey(dst []byte, k Key, topic ids.TopicID, partition int32, p
 type recordKey struct {
 	kind      byte
 	groupID   []byte // encoded by appendGroupID
-	member    []byte // empty for the header of a consumer or share group
+	member    []byte // empty for the header of an assignedGroup
 	topic     ids.TopicID
 	partition int32
 	producer  int64
@@ -125,7 +127,7 @@ func parseKey(b []byte) (k recordKey, err error) {
 		return k, errBadRecord
 	}
 	knownKind := slices.Contains(
-		[]byte{kindGroup, kindOffset, kindUser, kindConsumer, kindTxnOffset, kindShare}, b[1],
+		[]byte{kindGroup, kindOffset, kindUser, kindConsumer, kindTxnOffset, kindShare, kindStreams, kindTopology}, b[1],
 	)
 	if !knownKind || b[0] != keyVersion && b[0] != incarnationKeyVersion {
 		return k, errUnknownRecord
@@ -138,7 +140,7 @@ func parseKey(b []byte) (k recordKey, err error) {
 		r.incarnation()
 	}
 	k.groupID = b[2 : len(b)-len(r.b)]
-	if k.kind == kindConsumer || k.kind == kindShare {
+	if k.kind == kindConsumer || k.kind == kindShare || k.kind == kindStreams {
 		k.member = r.bytes(maxStoredName)
 	}
 	if k.kind == kindOffset || k.kind == kindTxnOffset {

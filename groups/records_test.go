@@ -118,8 +118,8 @@ func FuzzParseKey(f *testing.F) {
 	for _, k := range []Key{testKey, recreatedKey} {
 		f.Add(appendGroupKey(nil, k))
 		f.Add(appendOffsetKey(nil, k, topicA, 3))
-		f.Add(appendConsumerKey(nil, k, "m1"))
-		f.Add(appendShareKey(nil, k, "m1"))
+		f.Add(appendMemberKey(nil, kindConsumer, k, "m1"))
+		f.Add(appendMemberKey(nil, kindShare, k, "m1"))
 		f.Add(appendTxnOffsetKey(nil, k, topicA, 3, 24))
 	}
 	f.Add([]byte{1, 2, 0x80})
@@ -139,9 +139,9 @@ func FuzzParseKey(f *testing.F) {
 		case kindOffset:
 			encoded = appendOffsetKey(nil, group, k.topic, k.partition)
 		case kindConsumer:
-			encoded = appendConsumerKey(nil, group, string(k.member))
+			encoded = appendMemberKey(nil, kindConsumer, group, string(k.member))
 		case kindShare:
-			encoded = appendShareKey(nil, group, string(k.member))
+			encoded = appendMemberKey(nil, kindShare, group, string(k.member))
 		case kindUser:
 			encoded = encodeUserKey(group)
 		case kindTxnOffset:
@@ -204,14 +204,14 @@ func FuzzReplayRecord(f *testing.F) {
 	f.Add(appendGroupKey(nil, testKey), appendGroupValue(nil, testGroupRecord()))
 	f.Add(appendOffsetKey(nil, recreatedKey, topicA, 3), value)
 	f.Add(appendTxnOffsetKey(nil, testKey, topicA, 3, 24), appendTxnOffsetValue(nil, new(txnProducer), new(offset)))
-	headerKey, header := appendConsumerKey(nil, testKey, ""), encodeConsumerHeader(consumer.Header{Epoch: 2})
+	headerKey, header := appendMemberKey(nil, kindConsumer, testKey, ""), encodeConsumerHeader(consumer.Header{Epoch: 2})
 	f.Add(headerKey, header)
 	member := &consumer.Member{
 		Assigned: consumer.Partitions{{Topic: topicA, Partition: 1}},
 		Revoking: consumer.Partitions{{Topic: topicA, Partition: 2}},
 	}
 	member.Classic = &consumer.Classic{Protocols: []Protocol{{Name: "range"}}}
-	f.Add(appendConsumerKey(nil, testKey, "m1"), encodeConsumerMember(member))
+	f.Add(appendMemberKey(nil, kindConsumer, testKey, "m1"), encodeConsumerMember(member))
 	f.Fuzz(func(t *testing.T, k, v []byte) {
 		r := newReplayShard()
 		_ = r.Apply(nil, &projection.Record{Key: key, Value: value})

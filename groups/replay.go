@@ -39,14 +39,12 @@ func (s *shard) Apply(tx *projection.Tx, r *projection.Record) error {
 	case tx != nil:
 	case k.kind == kindUser:
 		err = s.replayUser(e, r.Value)
-	case k.kind == kindConsumer:
-		e.consumerRecords.replay(string(k.member), r.Value)
-	case k.kind == kindShare:
-		e.shareRecords.replay(string(k.member), r.Value)
-	default:
+	case k.kind == kindGroup:
 		e.hasRecord, e.replayed = r.Value != nil, append(e.replayed[:0], r.Value...)
+	default:
+		e.records.replay(k.kind, string(k.member), r.Value)
 	}
-	if tx == nil && !e.hasRecord && !e.hasUserRecord && len(e.consumerRecords)+len(e.shareRecords)+len(e.offsets) == 0 {
+	if tx == nil && !e.hasRecord && !e.hasUserRecord && len(e.records)+len(e.offsets) == 0 {
 		s.removeLocked(e)
 	}
 	return err
@@ -108,26 +106,29 @@ func (s *shard) Start(tx *projection.Tx) error {
 // restoreGroups builds each group's state machine from its latest replayed record.
 func (s *shard) restoreGroups(now time.Time) error {
 	for _, e := range s.groups {
-		if e.hasRecord {
-			rec, err := parseGroupValue(e.replayed)
-			if err != nil {
-				return fmt.Errorf("group %q of tenant %q: %w", e.key.Group, e.key.Tenant, err)
-			}
-			e.g = loadGroup(e.key, rec, &e.limits, now)
+		if err := s.restoreGroup(e, now); err != nil {
+			return fmt.Errorf("group %q of tenant %q: %w", e.key.Group, e.key.Tenant, err)
 		}
-		if len(e.consumerRecords) > 0 {
-			var err error
-			if e.consumer, err = restoreConsumer(s.c.consumerEnv(e, now), e.consumerRecords); err != nil {
-				return fmt.Errorf("consumer group %q of tenant %q: %w", e.key.Group, e.key.Tenant, err)
-			}
-		}
-		if len(e.shareRecords) > 0 {
-			var err error
-			if e.share, err = restoreShare(s.c.shareEnv(e, now), e.shareRecords); err != nil {
-				return fmt.Errorf("share group %q of tenant %q: %w", e.key.Group, e.key.Tenant, err)
-			}
-		}
-		e.replayed, e.consumerRecords, e.shareRecords = nil, nil, nil
+		e.replayed, e.records = nil, nil
 	}
 	return nil
+}
+
+func (s *shard) restoreGroup(e *groupEntry, now time.Time) (err error) {
+	if e.hasRecord {
+		rec, err := parseGroupValue(e.replayed)
+		if err != nil {
+			return err
+		}
+		e.g = loadGroup(e.key, rec, &e.limits, now)
+	}
+	switch {
+	case e.records[kindConsumer] != nil:
+		e.consumer, err = restoreConsumer(s.c.consumerEnv(e, now), e.records[kindConsumer])
+	case e.records[kindShare] != nil:
+		e.share, err = restoreShare(s.c.shareEnv(e, now), e.records[kindShare])
+	case len(e.records) > 0:
+		e.streams, err = restoreStreams(s.c.streamsEnv(e, now), e.records)
+	}
+	return err
 }

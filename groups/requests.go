@@ -117,7 +117,7 @@ type TopicPartition struct {
 // Listing is the summary of a group returned by List.
 type Listing struct {
 	Group, ProtocolType, State string
-	Type                       string // "classic", "consumer" or "share"
+	Type                       string // "classic", "consumer", "share" or "streams"
 }
 
 // Description is the result of Describe. Protocol and the members' metadata are set only if the group is stable.

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/groups/consumer"
-	"github.com/felixlog/felix/groups/roster"
 	"github.com/felixlog/felix/groups/share"
+	"github.com/felixlog/felix/groups/streams"
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
@@ -53,35 +53,14 @@ type groupEntry struct {
 	hasUserRecord bool   // a user record has been written or queued
 	userStored    bool   // the latest one has account.user
 
-	// consumer is set while the group uses the consumer protocol. g is then empty and has no record.
-	consumer        *consumer.Group
-	consumerRecords memberRecords // until Start decodes them
-
-	// share is set for a share group, which never changes type. g is then empty, and there are no offsets.
-	share        *share.Group
-	shareRecords memberRecords // until Start decodes them
+	// At most one of these is set, and g is then empty and has no record. A share group never changes its type, and has
+	// no offsets.
+	consumer *consumer.Group
+	share    *share.Group
+	streams  *streams.Group
+	records  replayedRecords // of one of them, until Start decodes them
 
 	timeout deadline.Entry[groupEntry] // in shard.deadlines
-}
-
-// assignedGroup is a consumer group or a share group, whose partitions the coordinator assigns.
-type assignedGroup interface {
-	Size() int
-	Bytes() int
-	Deadline() time.Time
-	Expire(now time.Time) []roster.Event
-	TakeRebalance() roster.Event
-}
-
-// assigned returns nil for a classic group.
-func (e *groupEntry) assigned() assignedGroup {
-	switch {
-	case e.consumer != nil:
-		return e.consumer
-	case e.share != nil:
-		return e.share
-	}
-	return nil
 }
 
 // empty reports whether the group, of any type, is in the Empty state.
@@ -196,14 +175,11 @@ func (s *shard) applyEffectsLocked(e *groupEntry, fx *effects) {
 	if fx.persist {
 		s.queueGroupLocked(e)
 	}
-	if e.consumer != nil {
-		s.queueConsumerChangesLocked(e)
-		if e.consumer.CanDowngrade() {
-			s.downgradeLocked(e)
-		}
+	if g := e.assigned(); g != nil {
+		s.queueChangesLocked(e, g)
 	}
-	if e.share != nil {
-		s.queueShareChangesLocked(e)
+	if e.consumer != nil && e.consumer.CanDowngrade() {
+		s.downgradeLocked(e)
 	}
 	bytes := e.g.bytes
 	at, due := e.g.deadline()

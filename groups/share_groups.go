@@ -14,11 +14,7 @@ import (
 	"github.com/felixlog/felix/queue"
 )
 
-// shareType is both the type and the protocol type of a share group.
-const shareType = "share"
-
 var (
-	errShareGroup    = errcode.New(errcode.GroupIDNotFound, "groups: the group is a share group")
 	errNotShareGroup = errcode.New(errcode.GroupIDNotFound, "groups: the group is not a share group")
 	errShareGroupID  = errcode.Newf(errcode.InvalidRequest, "the ID of a share group must have 1 to %d bytes",
 		queue.MaxGroupNameBytes)

@@ -8,20 +8,20 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// queueShareChangesLocked queues the records that the last step of e's share group changed.
-func (s *shard) queueShareChangesLocked(e *groupEntry) {
-	header, members := e.share.TakeChanges()
-	if header {
-		s.queueUserLocked(e)
-		s.queueMemberLocked(e, "", encodeShareHeader(e.share.Header))
+// shareGroup is the assignedGroup of a share group.
+type shareGroup struct{ *share.Group }
+
+func (shareGroup) groupType() *groupType { return shareGroups }
+
+func (g shareGroup) queueHeaderLocked(s *shard, e *groupEntry) {
+	s.queueMemberLocked(e, "", encodeShareHeader(g.Header))
+}
+
+func (g shareGroup) encodeMember(id string) []byte {
+	if m := g.Member(id); m != nil {
+		return encodeShareMember(m)
 	}
-	for _, id := range members {
-		var value []byte
-		if m := e.share.Member(id); m != nil {
-			value = encodeShareMember(m)
-		}
-		s.queueMemberLocked(e, id, value)
-	}
+	return nil
 }
 
 // restoreShare builds a share group from its replayed records.
@@ -30,22 +30,11 @@ func restoreShare(env *roster.Env, records memberRecords) (*share.Group, error) 
 	if err != nil {
 		return nil, err
 	}
-	var members []share.Profile
-	for id, value := range records {
-		if id == "" {
-			continue
-		}
-		m, err := parseShareMember(id, value)
-		if err != nil {
-			return nil, err
-		}
-		members = append(members, m)
+	members, err := records.parseMembers(parseShareMember)
+	if err != nil {
+		return nil, err
 	}
 	return share.Load(env, header, members), nil
-}
-
-func appendShareKey(dst []byte, k Key, member string) []byte {
-	return appendBytes(appendGroupID(append(dst, versionOf(k), kindShare), k), member)
 }
 
 // shareValueV2 is the version of a header with partition counts, and of a member with the time when it joined.

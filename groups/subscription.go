@@ -32,8 +32,8 @@ func topicByName(img *metadata.Image, k Key, name string) *metadata.Topic {
 // subscriptions returns the names of the topics that the group's members subscribe to. It returns false if any
 // subscription is missing or malformed.
 func (e *groupEntry) subscriptions() (map[string]bool, bool) {
-	if e.consumer != nil {
-		return e.consumer.Subscribed(), true
+	if g := e.offsetGroup(); g != nil {
+		return g.Subscribed(), true
 	}
 	names := map[string]bool{}
 	for _, m := range e.g.byID {

@@ -105,14 +105,11 @@ func (s *shard) checkTxnCommitLocked(r *TxnCommitRequest, markers uint64) error 
 	}
 	switch e := s.findLocked(r.Key); {
 	case e == nil && r.Generation >= 0:
-		return ErrIllegalGeneration
+		return ErrGroupNotFound
 	case e == nil && !s.c.admitGroup(a, r.Key):
 		return ErrTooManyGroups
 	case e != nil && (r.Generation >= 0 || r.MemberID != "" || e.share != nil):
-		err := e.checkCommit(s.tx.Now(), &r.CommitRequest)
-		if errcode.Of(err) == errcode.StaleMemberEpoch { // producers do not know this code
-			return ErrIllegalGeneration
-		}
+		err := s.checkCommitLocked(e, &r.CommitRequest)
 		if errors.Is(err, ErrRebalanceInProgress) { // the generation is current, and producers do not expect this
 			return nil
 		}

@@ -76,12 +76,7 @@ func (s *shard) deleteGroupLocked(e *groupEntry) {
 		if e.hasUserRecord {
 			s.tx.Put(encodeUserKey(e.key), nil)
 		}
-		s.dropConsumerLocked(e)
-		if e.share != nil {
-			for _, id := range append(e.share.MemberIDs(), "") {
-				s.queueMemberLocked(e, id, nil)
-			}
-		}
+		s.dropAssignedLocked(e)
 		s.tx.ReloadIfRejected()
 	}
 	for _, tp := range s.txns.partitions(e.key) {

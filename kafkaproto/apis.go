@@ -145,6 +145,8 @@ func groupAPIs() []api {
 		{key: 77, name: "ShareGroupDescribe", min: 1, max: 1, flexible: 0, handle: handleShareGroupDescribe},
 		{key: 78, name: "ShareFetch", min: 1, max: 2, flexible: 0, handle: handleShareFetch},
 		{key: 79, name: "ShareAcknowledge", min: 1, max: 2, flexible: 0, handle: handleShareAcknowledge},
+		{key: 88, name: "StreamsGroupHeartbeat", min: 0, max: 1, flexible: 0, handle: handleStreamsGroupHeartbeat},
+		{key: 89, name: "StreamsGroupDescribe", min: 0, max: 1, flexible: 0, handle: handleStreamsGroupDescribe},
 		{
 			key: 90, name: "DescribeShareGroupOffsets", min: 0, max: 1, flexible: 0,
 			handle: handleDescribeShareGroupOffsets,
@@ -161,7 +163,7 @@ func transactionAPIs() []api {
 		{key: 25, name: "AddOffsetsToTxn", min: 0, max: 4, flexible: 3, handle: handleAddOffsetsToTxn},
 		{key: 26, name: "EndTxn", min: 0, max: 5, flexible: 3, handle: handleEndTxn},
 		{key: 27, name: "WriteTxnMarkers", min: 1, max: 2, flexible: 1, handle: handleWriteTxnMarkers},
-		{key: 28, name: "TxnOffsetCommit", min: 0, max: 5, flexible: 3, handle: handleTxnOffsetCommit},
+		{key: 28, name: "TxnOffsetCommit", min: 0, max: 6, flexible: 3, handle: handleTxnOffsetCommit},
 		{key: 65, name: "DescribeTransactions", min: 0, max: 0, flexible: 0, handle: handleDescribeTransactions},
 		{key: 66, name: "ListTransactions", min: 0, max: 2, flexible: 0, handle: handleListTransactions},
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/groups/streams"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -84,6 +85,7 @@ type Groups interface {
 	groupOffsets
 	groupAdmin
 	shareGroups
+	streamsGroups
 }
 
 // groupMembers is the membership and rebalancing part of Groups.
@@ -123,6 +125,14 @@ type shareGroups interface {
 	DescribeShare(k groups.Key) (groups.ShareDescription, error)
 	ShareTopics(k groups.Key) ([]ids.TopicID, error)
 	ChangeShare(r *groups.ShareChange) error
+}
+
+// streamsGroups is the part of Groups for Streams groups.
+type streamsGroups interface {
+	StreamsHeartbeat(r *groups.StreamsHeartbeatRequest, done func(groups.StreamsHeartbeatResult))
+	StreamsDisconnect(k groups.Key, member string, connection uint64)
+	DescribeStreams(k groups.Key) (streams.Description, error)
+	InitialRebalanceDelay() time.Duration
 }
 
 // brokerAdapter adapts a broker and its parts to the backend and adminBackend interfaces.

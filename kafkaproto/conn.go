@@ -63,27 +63,29 @@ type conn struct {
 	namedLibrary atomic.Uint32 // see library
 
 	// Owned by the reader.
-	lastAllowed   lastAllowed
-	authenticated bool // also true if the listener allows anonymous access
-	used          bool // a request other than ApiVersions has arrived
-	sasl          *saslState
-	in            input
-	readDeadline  time.Time // zero if none is set
-	lastRequest   time.Time
-	started       time.Time
-	mutedUntil    time.Time
-	quotaWaited   time.Duration       // before the current request was read
-	holdAfter     time.Time           // requests do not wait for a shard before this time
-	failedFirst   map[uint64]struct{} // see recordFirstBatch
-	deferred      deferredBatches
-	waiters       []mirrorWaiter // see waiterOf
+	lastAllowed    lastAllowed
+	authenticated  bool // also true if the listener allows anonymous access
+	used           bool // a request other than ApiVersions has arrived
+	sasl           *saslState
+	in             input
+	readDeadline   time.Time // zero if none is set
+	lastRequest    time.Time
+	started        time.Time
+	mutedUntil     time.Time
+	quotaWaited    time.Duration       // before the current request was read
+	holdAfter      time.Time           // requests do not wait for a shard before this time
+	failedFirst    map[uint64]struct{} // see recordFirstBatch
+	deferred       deferredBatches
+	waiters        []mirrorWaiter // see waiterOf
+	streamsMembers streamsMembers
 
-	tenant        atomic.Pointer[tenantRef] // nil before authentication
-	closed        atomic.Bool
-	draining      atomic.Bool // no more requests are read; pending responses are still written
-	stackShrunk   bool        // the reader has handled no request on its current stack; owned by the reader
-	prefetchState prefetchState
-	prefetched    atomic.Pointer[prefetch]
+	tenant         atomic.Pointer[tenantRef] // nil before authentication
+	closed         atomic.Bool
+	closedByClient atomic.Bool
+	draining       atomic.Bool // no more requests are read; pending responses are still written
+	stackShrunk    bool        // the reader has handled no request on its current stack; owned by the reader
+	prefetchState  prefetchState
+	prefetched     atomic.Pointer[prefetch]
 
 	mu           sync.Mutex
 	progress     sync.Cond       // wakes the reader or its handler when slots or unsentBytes shrinks
@@ -274,6 +276,7 @@ func (c *conn) finishReading(err error) {
 		c.progress.Wait()
 	}
 	c.mu.Unlock()
+	c.reportDisconnect()
 	c.srv.removeConn(c)
 }
 
@@ -336,7 +339,9 @@ func (c *conn) close(cause error) {
 	if c.closed.Swap(true) {
 		return
 	}
-	c.draining.Store(true)
+	// A reader that the server has stopped also ends with errEndOfInput.
+	stopped := c.draining.Swap(true)
+	c.closedByClient.Store(!stopped && isClientClose(cause))
 	if ce := c.srv.logger.Check(zap.DebugLevel, "connection closed"); ce != nil {
 		ce.Write(zap.Stringer("remote", c.addr), zap.NamedError("cause", cause))
 	}

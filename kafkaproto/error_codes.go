@@ -16,7 +16,7 @@ func wireCode(k errcode.Kind, key, version int16) int16 {
 		if k == errcode.OffsetNotAvailable && version < 5 {
 			return errcode.NoLeader.Kafka()
 		}
-	case keyOffsetCommit, 9, 11, 12, 13, 14, 15, 16, 42, keyOffsetDelete, 68, 69: // group APIs
+	case keyOffsetCommit, 9, 11, 12, 13, 14, 15, 16, 42, keyOffsetDelete, 68, 69, 88, 89: // group APIs
 		return groupCode(k, key, version)
 	case 22: // InitProducerId
 		if k == errcode.NotController || k == errcode.QuorumTimeout {
@@ -32,10 +32,7 @@ func wireCode(k errcode.Kind, key, version int16) int16 {
 	case 27: // WriteTxnMarkers
 		return produceCode(k)
 	case 28: // TxnOffsetCommit
-		if k == errcode.ProducerFenced {
-			return errcode.InvalidProducerEpoch.Kafka()
-		}
-		return groupCode(k, keyOffsetCommit, version)
+		return txnCommitCode(k, version)
 	case 19: // CreateTopics
 		return quotaCode(k, version >= 6)
 	case 20: // DeleteTopics
@@ -44,6 +41,21 @@ func wireCode(k errcode.Kind, key, version int16) int16 {
 		return quotaCode(k, version >= 3)
 	}
 	return k.Kafka()
+}
+
+// txnCommitCode replaces the codes that producers know in a TxnOffsetCommit response only from version 6 (KIP-1319).
+func txnCommitCode(k errcode.Kind, version int16) int16 {
+	switch k {
+	case errcode.ProducerFenced:
+		return errcode.InvalidProducerEpoch.Kafka()
+	case errcode.StaleMemberEpoch, errcode.GroupIDNotFound:
+		if version < 6 {
+			return errcode.IllegalGeneration.Kafka()
+		}
+		return k.Kafka()
+	default:
+		return groupCode(k, keyOffsetCommit, version)
+	}
 }
 
 // quotaCode returns the Kafka code for k. known is whether the API version defines THROTTLING_QUOTA_EXCEEDED. If it

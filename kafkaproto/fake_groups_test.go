@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/groups/streams"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -31,13 +32,14 @@ type fakeGroups struct {
 	describe map[groups.Key]groups.Description
 	offsets  map[groups.Key]map[groups.TopicPartition]groups.CommittedOffset
 
-	joins      []groups.JoinRequest
-	syncs      []groups.SyncRequest
-	heartbeats []string
-	leaves     []groups.LeavingMember
-	commits    []groups.CommitRequest
-	deleted    []groups.Key
-	requested  []groups.Key // groups passed to Heartbeat, Leave, Commit and DeleteOffsets
+	joins        []groups.JoinRequest
+	syncs        []groups.SyncRequest
+	heartbeats   []string
+	disconnected []string
+	leaves       []groups.LeavingMember
+	commits      []groups.CommitRequest
+	deleted      []groups.Key
+	requested    []groups.Key // groups passed to Heartbeat, Leave, Commit and DeleteOffsets
 }
 
 func newFakeGroups() *fakeGroups {
@@ -114,6 +116,20 @@ func (g *fakeGroups) Join(r *groups.JoinRequest, done func(*groups.JoinResult)) 
 	g.mu.Unlock()
 	g.finish(func() { done(&res) })
 }
+
+func (*fakeGroups) StreamsHeartbeat(_ *groups.StreamsHeartbeatRequest, done func(groups.StreamsHeartbeatResult)) {
+	done(groups.StreamsHeartbeatResult{})
+}
+
+func (g *fakeGroups) StreamsDisconnect(_ groups.Key, member string, _ uint64) {
+	g.set(func() { g.disconnected = append(g.disconnected, member) })
+}
+
+func (*fakeGroups) DescribeStreams(groups.Key) (streams.Description, error) {
+	return streams.Description{}, groups.ErrGroupNotFound
+}
+
+func (*fakeGroups) InitialRebalanceDelay() time.Duration { return 3 * time.Second }
 
 func (*fakeGroups) ConsumerHeartbeat(_ *groups.ConsumerHeartbeatRequest, done func(groups.ConsumerHeartbeatResult)) {
 	done(groups.ConsumerHeartbeatResult{Err: groups.ErrUnknownMember})

@@ -19,7 +19,9 @@ const configSourceGroup kmsg.ConfigSource = 8
 
 // assignmentIntervals are Kafka's configs for the least time between two assignments (KIP-1263). Felix never delays an
 // assignment, so they are always 0 and are not stored.
-var assignmentIntervals = []string{"consumer.assignment.interval.ms", "share.assignment.interval.ms"}
+var assignmentIntervals = []string{
+	"consumer.assignment.interval.ms", "share.assignment.interval.ms", "streams.assignment.interval.ms",
+}
 
 // storedChanges returns the changes without those to the assignmentIntervals, which must leave them at 0.
 func storedChanges(changes []kafkaconfig.ConfigChange) (stored []kafkaconfig.ConfigChange, _ error) {
@@ -58,6 +60,9 @@ func (d *configDescriber) describeGroup(
 	nodeDefaults := map[string]int{
 		metadata.ShareDeliveryLimit: node.MaxAttempts, metadata.ShareMaxRecordLocks: node.MaxInFlight,
 		metadata.ShareLockDurationMs: int(node.Visibility.Milliseconds()),
+	}
+	if g := d.c.srv.opts.Groups; g != nil {
+		nodeDefaults[metadata.StreamsInitialDelayMs] = int(g.InitialRebalanceDelay().Milliseconds())
 	}
 	settings := slices.Clone(config.Settings())
 	for _, name := range assignmentIntervals {

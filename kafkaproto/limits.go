@@ -81,7 +81,7 @@ func (c *call) listsState() bool {
 	switch kmsg.Key(c.api.key) {
 	case kmsg.ListGroups, kmsg.DescribeGroups, kmsg.ConsumerGroupDescribe, kmsg.ListTransactions, kmsg.DescribeACLs,
 		kmsg.DescribeClientQuotas, kmsg.DescribeUserSCRAMCredentials, kmsg.ListConfigResources, kmsg.DescribeLogDirs,
-		kmsg.ListPartitionReassignments, kmsg.DescribeTopicPartitions, kmsg.ShareGroupDescribe:
+		kmsg.ListPartitionReassignments, kmsg.DescribeTopicPartitions, kmsg.ShareGroupDescribe, kmsg.StreamsGroupDescribe:
 		return true
 	default:
 		return false

@@ -92,14 +92,18 @@ func handleOffsetCommit(c *call) {
 	c.srv.opts.Groups.Commit(commit, func(err error, itemErrs []error) { done(batchResult{err, itemErrs}) })
 }
 
-// authorizeOffsetTopic looks up a topic for OffsetCommit or OffsetFetch, by name up to version 9 and by ID
-// afterwards. It fails with errForbidden, errNoTopic or errNoTopicID.
+// authorizeOffsetTopic looks up a topic for OffsetCommit, TxnOffsetCommit or OffsetFetch, by name or by ID, as the
+// request's version does. It fails with errForbidden, errNoTopic or errNoTopicID.
 func (c *call) authorizeOffsetTopic(image *metadata.Image, name string, id ids.TopicID) (*metadata.Topic, error) {
-	action := broker.TopicDescribe
-	if c.api.key == keyOffsetCommit {
-		action = broker.StreamSubscribe
+	action, firstWithID := broker.StreamSubscribe, int16(10)
+	switch kmsg.Key(c.api.key) {
+	case kmsg.OffsetFetch:
+		action = broker.TopicDescribe
+	case kmsg.TxnOffsetCommit:
+		firstWithID = 6
+	default:
 	}
-	if c.version < 10 {
+	if c.version < firstWithID {
 		return c.authorizeTopic(image, name, action)
 	}
 	t := c.srv.topicByID(image, c.caller().Tenant, id)

@@ -10,12 +10,13 @@ import (
 	"github.com/felixlog/felix/txn"
 )
 
-// TxnOffsetCommit, versions 0 to 5.
+// TxnOffsetCommit, versions 0 to 6.
 //
 //	2  leader epoch
 //	3  flexible; member id, instance id and generation (KIP-447)
 //	4  TRANSACTION_ABORTABLE
 //	5  the group is added to the transaction implicitly (KIP-890)
+//	6  topic ids instead of names; GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319)
 //
 // The request goes to the group's coordinator. Unknown and unauthorized partitions fail individually.
 
@@ -27,8 +28,8 @@ func handleTxnOffsetCommit(c *call) {
 	commit := c.newTxnCommit(req, key, group)
 	var indexes []responseIndex
 	for i, requested := range req.Topics {
-		t, topicErr := c.authorizeTopic(c.image(), requested.Topic, broker.StreamSubscribe)
-		out := kmsg.TxnOffsetCommitResponseTopic{Topic: requested.Topic}
+		t, topicErr := c.authorizeOffsetTopic(c.image(), requested.Topic, requested.TopicID)
+		out := kmsg.TxnOffsetCommitResponseTopic{Topic: requested.Topic, TopicID: requested.TopicID}
 		for j, p := range requested.Partitions {
 			err := cmp.Or(keyErr, groupErr, checkPartition(t, topicErr, p.Partition))
 			out.Partitions = append(out.Partitions,

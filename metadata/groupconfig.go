@@ -163,6 +163,13 @@ func (s SetGroupConfig) applyChanges(m *Image) (*GroupConfig, error) {
 			return nil, err
 		}
 	}
+	for name := range c.Values {
+		if strings.HasPrefix(name, "streams.") || name == disconnectDetection {
+			if err := RequireStreams(m); err != nil {
+				return nil, err
+			}
+		}
+	}
 	if err := c.checkIntervals(); err != nil {
 		return nil, err
 	}
@@ -170,7 +177,9 @@ func (s SetGroupConfig) applyChanges(m *Image) (*GroupConfig, error) {
 }
 
 func (c *GroupConfig) checkIntervals() error {
-	tooSlow := c.HeartbeatInterval() >= c.SessionTimeout() || c.ShareHeartbeatInterval() >= c.ShareSessionTimeout()
+	streams := c.Streams(0)
+	tooSlow := c.HeartbeatInterval() >= c.SessionTimeout() || c.ShareHeartbeatInterval() >= c.ShareSessionTimeout() ||
+		streams.HeartbeatInterval >= streams.SessionTimeout
 	if c.Topic.IsZero() && tooSlow {
 		return errcode.Newf(errcode.InvalidConfig, "the heartbeat interval must be less than the session timeout")
 	}

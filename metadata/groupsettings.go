@@ -38,6 +38,9 @@ const (
 	ShareLockDurationMs = "share.record.lock.duration.ms"
 )
 
+// StreamsInitialDelayMs names the group config whose default is the node's initial rebalance delay.
+const StreamsInitialDelayMs = "streams.initial.rebalance.delay.ms"
+
 const (
 	consumerHeartbeatMs = "consumer.heartbeat.interval.ms"
 	consumerSessionMs   = "consumer.session.timeout.ms"
@@ -46,6 +49,12 @@ const (
 	shareOffsetReset    = "share.auto.offset.reset"
 	shareRenewEnable    = "share.renew.acknowledge.enable"
 
+	streamsHeartbeatMs  = "streams.heartbeat.interval.ms"
+	streamsSessionMs    = "streams.session.timeout.ms"
+	streamsStandbys     = "streams.num.standby.replicas"
+	disconnectDetection = "felix.disconnect.detection"
+
+	maxStandbys      = 2
 	maxSessionMs     = 1_800_000
 	maxClaimMs       = 43_200_000
 	maxQueueAttempts = 10_000
@@ -86,6 +95,8 @@ var kafkaGroupSettings = []GroupSetting{
 		Name: ShareDeadLetterTopic, Type: kafkaconfig.TypeString, parse: parseDeadLetterTopic,
 		Doc: "Topic that receives the share group's dead letters. Blank means none.",
 	},
+	enumSetting(disconnectDetection, kafkaconfig.TypeBoolean,
+		"Whether a member of a Streams group that closes its connection must return within seconds.", "true", "false"),
 	enumSetting(GroupOrder, kafkaconfig.TypeString, orderDoc, OrderNone, OrderKey),
 	{
 		Name: shareOffsetReset, Type: kafkaconfig.TypeString, Default: "latest",
@@ -103,6 +114,20 @@ var kafkaGroupSettings = []GroupSetting{
 	intSetting(ShareLockDurationMs, "", 100, maxClaimMs, "Time after which an acquired record is delivered again."),
 	enumSetting(shareRenewEnable, kafkaconfig.TypeBoolean, "Whether consumers may renew their locks.", "true", "false"),
 	intSetting(shareSessionMs, "45000", 6000, maxSessionMs, "Time without a heartbeat after which a member is removed."),
+	enumSetting("streams.assignor.name", kafkaconfig.TypeString, "Assignor of a Streams group.", "sticky"),
+	intSetting(streamsHeartbeatMs, "1000", 100, maxSessionMs, "Interval between the heartbeats of a stable Streams group."),
+	intSetting(StreamsInitialDelayMs, "", 0, maxSessionMs, "Time that an empty Streams group waits for more members."),
+	intSetting(streamsStandbys, "0", 0, maxStandbys, "Standbys of each stateful task."),
+	{
+		Name: "streams.rack.aware.assignment.tags", Type: kafkaconfig.TypeList, Doc: "It is always empty.",
+		parse: func(value string) (string, error) {
+			if value != "" {
+				return "", errors.New("tasks are not placed by client tags")
+			}
+			return "", nil
+		},
+	},
+	intSetting(streamsSessionMs, "45000", 6000, maxSessionMs, "Time without a heartbeat after which a member is removed."),
 }
 
 func intSetting(name, def string, low, high int, doc string) GroupSetting {
@@ -181,6 +206,30 @@ func (c *GroupConfig) ShareSessionTimeout() time.Duration { return c.duration(sh
 
 // ShareHeartbeatInterval returns the effective heartbeat interval of a share group.
 func (c *GroupConfig) ShareHeartbeatInterval() time.Duration { return c.duration(shareHeartbeatMs) }
+
+// StreamsSettings holds the effective configs of a Streams group.
+type StreamsSettings struct {
+	SessionTimeout, HeartbeatInterval, InitialDelay time.Duration
+	Standbys                                        int
+	DetectDisconnects                               bool
+}
+
+// Streams returns the effective configs of a Streams group. initialDelay is the node's default.
+func (c *GroupConfig) Streams(initialDelay time.Duration) StreamsSettings {
+	if c.Values[StreamsInitialDelayMs] != "" {
+		initialDelay = c.duration(StreamsInitialDelayMs)
+	}
+	return StreamsSettings{
+		SessionTimeout: c.duration(streamsSessionMs), HeartbeatInterval: c.duration(streamsHeartbeatMs),
+		InitialDelay: initialDelay, Standbys: c.number(streamsStandbys),
+		DetectDisconnects: c.Values[disconnectDetection] != "false",
+	}
+}
+
+// RequireStreams returns an error until the cluster can store Streams groups and their configs.
+func RequireStreams(m *Image) error {
+	return m.MetadataVersion().Require(MetadataV4, "a Streams group")
+}
 
 // AllowsRenewal reports whether share consumers may renew their locks (KIP-1222).
 func (c *GroupConfig) AllowsRenewal() bool { return c.Values[shareRenewEnable] != "false" }

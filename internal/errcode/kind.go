@@ -126,6 +126,13 @@ const (
 	FetchTimedOut       // a held fetch could not read its records in time
 	MalformedBatch      // a producer's compressed records cannot be decompressed, or have the wrong offsets
 	IDReused            // a record has the ID of an earlier one, but another value
+
+	// Streams groups (KIP-1071).
+
+	InvalidTopology
+	InvalidTopologyEpoch
+	TopologyFenced
+
 	kindCount
 )
 
@@ -226,6 +233,9 @@ var table = [kindCount]Info{
 	InvalidShareSessionEpoch:     {"invalid_share_session_epoch", 123, true},
 	ShareSessionLimitReached:     {"share_session_limit_reached", 133, true},
 	RebootstrapRequired:          {"rebootstrap_required", 129, false},
+	InvalidTopology:              {"streams_invalid_topology", 130, false},
+	InvalidTopologyEpoch:         {"streams_invalid_topology_epoch", 131, false},
+	TopologyFenced:               {"streams_topology_fenced", 132, false},
 	GroupSubscribedToTopic:       {"group_subscribed_to_topic", 86, false},
 	ResourceNotFound:             {"resource_not_found", 91, false},
 	SecurityDisabled:             {"security_disabled", 54, false},

@@ -140,7 +140,7 @@ func schemaOf(key int16) (requestSchema, bool) {
 	case 28: // TxnOffsetCommit
 		return requestSchema{3, []field{
 			text(), text(), i64(), i16(), i32().since(3), text().since(3), text().since(3),
-			array(text(), array(i32(), i64(), i32().since(2), text())),
+			array(text().until(5), uuid().since(6), array(i32(), i64(), i32().since(2), text())),
 		}}, true
 	case 29: // DescribeAcls
 		return requestSchema{2, []field{i8(), text(), i8().since(1), text(), text(), i8(), i8()}}, true
@@ -222,6 +222,17 @@ func schemaOf(key int16) (requestSchema, bool) {
 		return requestSchema{0, []field{
 			text(), text(), i32(), boolean().since(2), array(uuid(), array(i32(), array(i64(), i64(), list(i8())))),
 		}}, true
+	case 88: // StreamsGroupHeartbeat
+		tasks, offsets := array(text(), list(i32())), array(text(), i32(), i64())
+		topics := array(text(), i32(), i16(), array(text(), text()))
+		subtopologies := array(text(), list(text()), list(text()), topics, list(text()), topics,
+			array(list(i16()), list(i16()), list(i16())))
+		return requestSchema{0, []field{
+			text(), text(), i32(), i32(), text(), text(), i32(), nullableStruct(i32(), subtopologies), tasks, tasks, tasks,
+			text(), nullableStruct(text(), i16()), array(text(), text()), offsets, offsets, boolean(),
+		}}, true
+	case 89: // StreamsGroupDescribe
+		return requestSchema{0, []field{list(text()), boolean(), boolean().since(1)}}, true
 	case 90: // DescribeShareGroupOffsets
 		return requestSchema{0, []field{array(text(), array(text(), list(i32())))}}, true
 	case 91: // AlterShareGroupOffsets
