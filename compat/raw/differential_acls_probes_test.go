@@ -118,6 +118,8 @@ func (d *aclComparison) randomProbes() []probe {
 		{key: kmsg.ConsumerGroupHeartbeat, values: ofGroup.with(fields{"MemberEpoch": 1, "SubscribedTopicNames": topics[0]})},
 		{key: kmsg.DescribeGroups, values: ofGroup},
 		{key: kmsg.ConsumerGroupDescribe, values: ofGroup},
+		{key: kmsg.StreamsGroupHeartbeat, values: ofGroup.with(fields{"MemberEpoch": 1})},
+		{key: kmsg.StreamsGroupDescribe, values: ofGroup},
 		{key: kmsg.ListGroups, lists: true},
 		{key: kmsg.DeleteGroups, values: ofGroup, deletes: true},
 		{key: kmsg.OffsetCommit, topics: topics, values: ofGroup.with(fields{"MemberID": ""})},

@@ -29,6 +29,8 @@ var apiProbes = []apiProbe{
 	{kmsg.JoinGroup, probeJoinGroup},
 	{kmsg.ConsumerGroupHeartbeat, probeConsumerGroupHeartbeat},
 	{kmsg.ConsumerGroupDescribe, probeConsumerGroupDescribe},
+	{kmsg.StreamsGroupHeartbeat, probeStreamsGroupHeartbeat},
+	{kmsg.StreamsGroupDescribe, probeStreamsGroupDescribe},
 	{kmsg.Heartbeat, probeHeartbeat},
 	{kmsg.LeaveGroup, probeLeaveGroup},
 	{kmsg.SyncGroup, probeSyncGroup},

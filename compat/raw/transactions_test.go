@@ -75,6 +75,12 @@ var _ = register(
 		Want: codeNames(0, 22, 25, 0),
 	},
 	Case{
+		ID: "transactions.topic-id",
+		What: "TxnOffsetCommit v6 with an unknown topic ID; an unknown partition; a wrong generation; a member of " +
+			"a missing group, also in v5; a valid commit, and its offset",
+		Want: codeNames(100, 3, 22, 69, 22, 0) + "; offset 1",
+	},
+	Case{
 		ID:   "transactions.deleted-topic",
 		What: "Commit a transaction whose topic was deleted",
 		Want: "CompleteCommit",
@@ -175,6 +181,34 @@ func TestTransactionChecksGroupMember(t *testing.T) {
 	expect(t, "transactions.member",
 		codeNames(commit(m.id, m.generation), commit(m.id, m.generation+1), commit("x", m.generation), commit("", -1)))
 	p.must(p.end(false))
+}
+
+func TestTransactionCommitsOffsetsByTopicID(t *testing.T) {
+	p, m := newTxnProducer(t, true), newStableGroup(t, 1, nil)[0]
+	c, missing := p.leader(), newGroup(t)
+	commit := func(change func(*kmsg.TxnOffsetCommitRequest)) int16 {
+		req := p.commitRequest(m.group, 1)
+		req.Version, req.MemberID, req.Generation, req.Topics[0].TopicID = 6, m.id, m.generation, c.topicID(p.topic)
+		change(req)
+		topic := do[*kmsg.TxnOffsetCommitResponse](c, req).Topics[0]
+		if req.Version == 6 && topic.TopicID != req.Topics[0].TopicID {
+			t.Errorf("the response has topic ID %x, want %x", topic.TopicID, req.Topics[0].TopicID)
+		}
+		return topic.Partitions[0].ErrorCode
+	}
+	valid := p.retry(func() int16 { return commit(func(*kmsg.TxnOffsetCommitRequest) {}) })
+	codes := codeNames(
+		commit(func(r *kmsg.TxnOffsetCommitRequest) { r.Topics[0].TopicID = [16]byte{1} }),
+		commit(func(r *kmsg.TxnOffsetCommitRequest) { r.Topics[0].Partitions[0].Partition = 1 }),
+		commit(func(r *kmsg.TxnOffsetCommitRequest) { r.Generation++ }),
+		p.retry(func() int16 { return commit(func(r *kmsg.TxnOffsetCommitRequest) { r.Group = missing }) }),
+		commit(func(r *kmsg.TxnOffsetCommitRequest) { r.Group, r.Version = missing, 5 }),
+		valid,
+	)
+	p.must(p.end(true))
+	p.awaitMarkers()
+	await(t, "a stable offset", func() bool { return strings.HasPrefix(c.stableOffset(m.group, p.topic), "offset") })
+	expect(t, "transactions.topic-id", codes+"; "+c.stableOffset(m.group, p.topic))
 }
 
 func TestTransactionOutlivesItsTopic(t *testing.T) {

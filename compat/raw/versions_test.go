@@ -115,7 +115,8 @@ var kafkaRanges = map[kmsg.Key]versionRange{
 	kmsg.UpdateFeatures: {0, 2}, kmsg.ListConfigResources: {0, 1},
 	kmsg.ShareGroupHeartbeat: {1, 1}, kmsg.ShareGroupDescribe: {1, 1}, kmsg.ShareFetch: {1, 2},
 	kmsg.ShareAcknowledge: {1, 2}, kmsg.DescribeShareGroupOffsets: {0, 1}, kmsg.AlterShareGroupOffsets: {0, 0},
-	kmsg.DeleteShareGroupOffsets: {0, 0},
+	kmsg.DeleteShareGroupOffsets: {0, 0}, kmsg.StreamsGroupHeartbeat: {0, 1}, kmsg.StreamsGroupDescribe: {0, 1},
+	kmsg.TxnOffsetCommit: {0, 6},
 }
 
 // legacyMinVersions holds the versions below Kafka 4's minimum that kafka-go and other fixed-version clients send.
