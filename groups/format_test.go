@@ -7,6 +7,7 @@ import (
 
 	"github.com/felixlog/felix/groups/consumer"
 	"github.com/felixlog/felix/groups/share"
+	"github.com/felixlog/felix/groups/streams"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 )
@@ -39,6 +40,7 @@ func TestRecordFormats(t *testing.T) {
 	f.pinOffsets()
 	f.pinConsumerGroup()
 	f.pinShareGroup()
+	f.pinStreamsGroup()
 	key, value := encodeUserKey(f.group), appendBytes([]byte{valueVersion}, "user")
 	user, err := parseUserValue(f.pin("user", recordKey{kind: kindUser}, key, value))
 	testutil.ExpectDecoded(t, "user", user, err)
@@ -124,6 +126,30 @@ func (f recordFixtures) pinShareGroup() {
 	}
 	member, err := parseShareMember(m.ID, pin("share-member", m.ID, encodeShareMember(&m)))
 	testutil.ExpectDecoded(f.t, m, member, err)
+}
+
+func (f recordFixtures) pinStreamsGroup() {
+	pin := func(name, member string, value []byte) []byte {
+		key := appendMemberKey(nil, kindStreams, f.group, member)
+		return f.pin(name, recordKey{kind: kindStreams, member: []byte(member)}, key, value)
+	}
+	header := streams.Header{
+		Epoch: 11, AssignmentEpoch: 12, TopicsHash: 13, ChangedAt: 14, Standbys: 2, Ready: true, ShutdownBy: "member",
+	}
+	got, err := parseStreamsHeader(pin("streams-header", "", encodeStreamsHeader(header)))
+	testutil.ExpectDecoded(f.t, header, got, err)
+
+	m := fullStreamsMember()
+	for name, endpoint := range map[string]*streams.Endpoint{"streams-member": nil, "streams-member-endpoint": m.Endpoint} {
+		m.Endpoint = endpoint
+		got, err := parseStreamsMember(m.ID, pin(name, m.ID, encodeStreamsMember(m)))
+		testutil.ExpectDecoded(f.t, m, got, err)
+	}
+
+	want := fullTopology(f.t)
+	value := f.pin("streams-topology", recordKey{kind: kindTopology}, encodeTopologyKey(f.group), encodeTopology(want))
+	topology, err := parseTopology(value)
+	testutil.ExpectDecoded(f.t, want, topology, err)
 }
 
 func TestLaterFormatIsNotDamage(t *testing.T) {

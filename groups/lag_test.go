@@ -104,6 +104,7 @@ func TestLag(t *testing.T) {
 	wantSeries(t, reg, "felix_kafka_group_offsets", map[string]float64{"": 6})
 	wantSeries(t, reg, "felix_kafka_groups", map[string]float64{
 		"Empty": 2, "PreparingRebalance": 0, "CompletingRebalance": 0, "Stable": 1, "Assigning": 0, "Reconciling": 0,
+		"NotReady": 0,
 	})
 
 	// Deleted groups and topics are no longer reported.

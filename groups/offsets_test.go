@@ -231,9 +231,9 @@ func TestDeleteOffsetsAlsoDeletesThoseOfOpenTransactions(t *testing.T) {
 func TestShareGroupHasNoOffsetsToChange(t *testing.T) {
 	h := newHarness(t)
 	h.shareHeartbeat("a", 0, errcode.OK)
-	wantErr(t, receive(t, h.commit(testKey, "", -1, 5)).err, errShareGroup)
-	wantErr(t, h.txnCommit(7, 5, verified), errShareGroup)
-	wantErr(t, h.deleteOffsets(testKey, TopicPartition{topicB, 0}).err, errShareGroup)
+	wantErr(t, receive(t, h.commit(testKey, "", -1, 5)).err, shareGroups.errOtherType)
+	wantErr(t, h.txnCommit(7, 5, verified), shareGroups.errOtherType)
+	wantErr(t, h.deleteOffsets(testKey, TopicPartition{topicB, 0}).err, shareGroups.errOtherType)
 	h.wantOffset(-1, true)
 }
 

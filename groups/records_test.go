@@ -138,10 +138,10 @@ func FuzzParseKey(f *testing.F) {
 			encoded = appendGroupKey(nil, group)
 		case kindOffset:
 			encoded = appendOffsetKey(nil, group, k.topic, k.partition)
-		case kindConsumer:
-			encoded = appendMemberKey(nil, kindConsumer, group, string(k.member))
-		case kindShare:
-			encoded = appendMemberKey(nil, kindShare, group, string(k.member))
+		case kindConsumer, kindShare, kindStreams:
+			encoded = appendMemberKey(nil, k.kind, group, string(k.member))
+		case kindTopology:
+			encoded = encodeTopologyKey(group)
 		case kindUser:
 			encoded = encodeUserKey(group)
 		case kindTxnOffset:

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
@@ -107,9 +108,9 @@ func TestTransactionalCommitToANewGroup(t *testing.T) {
 		ProducerID: 7, Verify: func() (int32, error) { return 1, nil },
 	}
 	_, err := h.c.CommitInTransaction(r)
-	wantErr(t, err, ErrIllegalGeneration)
+	wantErr(t, err, ErrGroupNotFound)
 	r.Generation = 0
-	wantErr(t, h.sendInTxn(r), ErrIllegalGeneration)
+	wantErr(t, h.sendInTxn(r), ErrGroupNotFound)
 	r.Generation = -1
 	_, err = h.c.CommitInTransaction(r)
 	wantErr(t, err, nil)
@@ -331,12 +332,12 @@ func TestTransactionalCommitIsAcceptedWhileTheGroupAwaitsItsAssignment(t *testin
 	h.wantOffset(-1, false)
 }
 
-func TestStaleMemberEpochIsAnIllegalGenerationForAProducer(t *testing.T) {
+func TestTransactionalCommitNeedsTheMembersEpoch(t *testing.T) {
 	h, m := newHarness(t), &testConsumer{id: "a"}
 	h.wantAssigned(m, 4)
 	r := txnRequest(7, 0, 5)
 	r.MemberID, r.Generation = m.id, m.epoch-1
-	wantErr(t, h.sendInTxn(r), ErrIllegalGeneration)
+	h.wantKind(h.sendInTxn(r), errcode.StaleMemberEpoch)
 	h.wantOffset(-1, true)
 	r.Generation = m.epoch
 	wantErr(t, h.sendInTxn(r), nil)

@@ -83,7 +83,7 @@ var kafkaRanges = map[int16][2]int16{
 	32: {1, 4}, 33: {0, 2}, 35: {1, 5}, 36: {0, 2}, 37: {0, 3}, 42: {0, 3}, 44: {0, 1}, 47: {0, 0}, 60: {0, 2},
 	61: {0, 0}, 75: {0, 0},
 	25: {0, 4}, 26: {0, 5}, 27: {1, 2}, 65: {0, 0}, 66: {0, 2},
-	28: {0, 5}, // Kafka also has version 6, which Felix does not support yet
+	28: {0, 6}, 88: {0, 1}, 89: {0, 1},
 	24: {0, 3}, // Kafka also has versions 4 and 5, which only its brokers may send
 }
 

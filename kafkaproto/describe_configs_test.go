@@ -97,7 +97,7 @@ func TestDescribeConfigs(t *testing.T) {
 		{node, "99", errcode.InvalidRequest, 0},
 		{kmsg.ConfigResourceTypeBrokerLogger, self, errcode.InvalidRequest, 0},
 		{kmsg.ConfigResourceTypeClientMetrics, "m", errcode.InvalidRequest, 0},
-		{kmsg.ConfigResourceTypeGroupConfig, "g", errcode.OK, 15},
+		{kmsg.ConfigResourceTypeGroupConfig, "g", errcode.OK, 23},
 		{kmsg.ConfigResourceType(99), "x", errcode.InvalidRequest, 0},
 	} {
 		r := describeConfigs(t, h, 4, c.kind, c.name, false)

@@ -64,3 +64,11 @@ func TestErrorCodesAreNotFatalToClients(t *testing.T) {
 		}
 	}
 }
+
+func TestTxnOffsetCommitHasEpochErrorsFromVersion6(t *testing.T) {
+	for _, k := range []errcode.Kind{errcode.StaleMemberEpoch, errcode.GroupIDNotFound} {
+		if old, got := wireCode(k, 28, 5), wireCode(k, 28, 6); old != errcode.IllegalGeneration.Kafka() || got != k.Kafka() {
+			t.Errorf("%v is %d in version 5 and %d in version 6", k, old, got)
+		}
+	}
+}

@@ -254,7 +254,7 @@ var isolationCases = map[int16]isolationCase{
 }
 
 // groupAPIKeys lists the group APIs. TestGroupEndToEnd and package server cover their tenant isolation.
-var groupAPIKeys = []int16{8, 9, 10, 11, 12, 13, 14, 15, 16, 42, 47, 68, 69, 76, 77, 78, 79, 90, 91, 92}
+var groupAPIKeys = []int16{8, 9, 10, 11, 12, 13, 14, 15, 16, 42, 47, 68, 69, 76, 77, 78, 79, 88, 89, 90, 91, 92}
 
 // transactionAPIKeys lists the transaction APIs. Package server tests their tenant isolation.
 var transactionAPIKeys = []int16{24, 25, 26, 27, 28, 65, 66}

@@ -8,9 +8,30 @@ import (
 
 func TestUnknownGroupConfigCanOnlyBeDeleted(t *testing.T) {
 	for op, want := range map[kafkaconfig.ConfigOp]bool{kafkaconfig.ConfigDelete: true, kafkaconfig.ConfigSet: false} {
-		err := new(GroupConfig).change(kafkaconfig.ConfigChange{Name: "streams.num.standby.replicas", Op: op, Value: "1"})
+		err := new(GroupConfig).change(kafkaconfig.ConfigChange{Name: "streams.num.warmup.replicas", Op: op, Value: "1"})
 		if (err == nil) != want {
 			t.Errorf("operation %d: got %v, want success %t", op, err, want)
+		}
+	}
+}
+
+func TestStreamsConfigsNeedVersion4AndValidValues(t *testing.T) {
+	for _, tc := range []struct {
+		name, value string
+		valid       bool
+	}{
+		{streamsStandbys, "2", true}, {streamsStandbys, "3", false}, {disconnectDetection, "false", true},
+		{StreamsInitialDelayMs, "0", true}, {streamsHeartbeatMs, "44999", true}, {streamsHeartbeatMs, "45000", false},
+		{"streams.assignor.name", "other", false}, {"streams.rack.aware.assignment.tags", "zone", false},
+	} {
+		for _, version := range []MetadataVersion{MetadataV3, MetadataV4} {
+			b := NewBuilder(NewImage(nil))
+			b.SetMetadataVersion(version)
+			changes := []kafkaconfig.ConfigChange{{Name: tc.name, Op: kafkaconfig.ConfigSet, Value: tc.value}}
+			c, err := SetGroupConfig{Tenant: "t", Group: "g", Changes: changes}.Resolve(b.Current())
+			if (err == nil) != (tc.valid && version == MetadataV4) || err == nil && c.Streams(1) == new(GroupConfig).Streams(1) {
+				t.Errorf("%s=%s in version %d: got %v, %v", tc.name, tc.value, version, c, err)
+			}
 		}
 	}
 }

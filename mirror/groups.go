@@ -179,7 +179,7 @@ func (snap *sourceSnapshot) readGroups(ctx context.Context, c *client, m *metada
 	}
 	readInChunks(ctx, c.clock, admin, consumers, found, readConsumerGroups)
 	readInChunks(ctx, c.clock, admin, shares, found, readShareGroups)
-	readSubscriptions(ctx, c.clock, admin, listed, found)
+	readSubscriptions(ctx, c, admin, listed, found)
 	for _, g := range found {
 		if errors.Is(g.err, kerr.GroupIDNotFound) {
 			g.err = nil // the source confirms that the group has no offsets

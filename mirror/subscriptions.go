@@ -12,7 +12,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/pace"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -22,16 +21,19 @@ import (
 // readSubscriptions sets the topics of the groups that may have members. After an error, a group's topics are
 // known only from its offsets.
 func readSubscriptions(
-	ctx context.Context, clock *pace.Clock, admin *kadm.Client, listed kadm.ListedGroups, found map[string]*sourceGroup,
+	ctx context.Context, c *client, admin *kadm.Client, listed kadm.ListedGroups, found map[string]*sourceGroup,
 ) {
-	ctx, cancel := clock.WithTimeout(ctx, groupsTimeout)
+	ctx, cancel := c.clock.WithTimeout(ctx, groupsTimeout)
 	defer cancel()
 	var classic, consumer, share []string
+	streams := map[int32][]string{} // by coordinator
 	for name, g := range found {
 		switch idle := g.hasState && !g.active; {
 		case idle || g.err != nil || !g.listed:
 		case g.share:
 			share = append(share, name)
+		case listed[name].ProtocolType == "streams": // KIP-1071
+			streams[listed[name].Coordinator] = append(streams[listed[name].Coordinator], name)
 		case listed[name].ProtocolType != "consumer":
 		case strings.EqualFold(listed[name].GroupType, "consumer"): // KIP-848
 			consumer = append(consumer, name)
@@ -58,6 +60,30 @@ func readSubscriptions(
 		for _, name := range chunk {
 			d := described[name]
 			found[name].subscribed = d.SubscribedTopics()
+		}
+	}
+	for coordinator, names := range streams {
+		for chunk := range slices.Chunk(names, groupsPerRequest) {
+			req := &kmsg.StreamsGroupDescribeRequest{Groups: chunk}
+			if resp, err := req.RequestWith(ctx, c.Broker(int(coordinator))); err == nil {
+				setStreamsInputs(resp, found)
+			}
+		}
+	}
+}
+
+// setStreamsInputs sets the topics of the Streams groups that have members. They commit no offsets in changelogs.
+func setStreamsInputs(resp *kmsg.StreamsGroupDescribeResponse, found map[string]*sourceGroup) {
+	for _, d := range resp.Groups {
+		g := found[d.Group]
+		if g == nil || d.Topology == nil || len(d.Members) == 0 {
+			continue
+		}
+		for _, s := range d.Topology.Subtopologies {
+			g.subscribed = append(g.subscribed, s.SourceTopics...)
+			for _, t := range s.RepartitionSourceTopics {
+				g.subscribed = append(g.subscribed, t.Topic)
+			}
 		}
 	}
 }

@@ -3,9 +3,12 @@ package server
 import (
 	"bytes"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // isolationCases has, for every API, the error for a user without permissions and for another tenant's administrator.
@@ -32,6 +35,8 @@ var isolationCases = map[kmsg.Key]struct {
 	kmsg.ConsumerGroupDescribe:        {30, 69, 0, nil},
 	kmsg.ShareGroupHeartbeat:          {30, 69, 0, slices.Concat(shareFields, memberHeartbeat)},
 	kmsg.ShareGroupDescribe:           {30, 69, 0, shareFields},
+	kmsg.StreamsGroupHeartbeat:        {30, 25, 0, memberHeartbeat},
+	kmsg.StreamsGroupDescribe:         {30, 69, 0, nil},
 	kmsg.ShareFetch:                   {30, 100, 0, shareFields},
 	kmsg.ShareAcknowledge:             {30, 123, 0, shareFields},
 	kmsg.DescribeShareGroupOffsets:    {30, 0, 0, shareFields},
@@ -77,7 +82,7 @@ var isolationCases = map[kmsg.Key]struct {
 	kmsg.AddOffsetsToTxn:              {53, 49, 0, transactional},
 	kmsg.EndTxn:                       {53, 49, 0, transactional},
 	kmsg.WriteTxnMarkers:              {31, 3, 0, nil},
-	kmsg.TxnOffsetCommit:              {53, 3, 0, transactional},
+	kmsg.TxnOffsetCommit:              {53, 3, 6, transactional},
 	kmsg.DescribeTransactions:         {53, 105, 0, transactional},
 	kmsg.ListTransactions:             {0, 0, 0, transactional},
 }
@@ -174,4 +179,37 @@ func TestConsumerGroupsRevealOnlyPermittedTopics(t *testing.T) {
 	app.want(s.request(kmsg.ConsumerGroupDescribe, 1), 0)
 	owner.want(join("owner", new(".*")), 0)
 	app.want(s.request(kmsg.ConsumerGroupDescribe, 1), 29)
+}
+
+func TestStreamsGroupActsWithItsMembersPermissions(t *testing.T) {
+	s := startSecuredNode(t)
+	s.addUser("default", "app", "stream.subscribe:stream:default/default/orders", "kafka.read:kafka-group:default/billing",
+		"kafka.describe:kafka-topic:default/state")
+	s.addUser("default", "viewer", "kafka.describe:kafka-group:default/billing", "kafka.describe:kafka-topic:default/orders")
+	owner, app := s.addAdmin("default"), s.login("app")
+	join := func(changelog string) kmsg.Request {
+		none := []kmsg.TaskIDs{}
+		return &kmsg.StreamsGroupHeartbeatRequest{
+			Group: "billing", MemberID: "m", RebalanceTimeoutMillis: 60_000,
+			ActiveTasks: none, StandbyTasks: none, WarmupTasks: none,
+			Topology: &kmsg.StreamsGroupHeartbeatRequestTopology{
+				Subtopologies: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopology{
+					{SourceTopics: []string{"orders"}, StateChangelogTopics: []kmsg.TopicInfo{{Topic: changelog}}},
+				},
+			},
+		}
+	}
+	app.want(join("hidden"), 29)
+	waitsFor := func(c *kafkaConn, cause string) bool {
+		statuses := c.want(join("state"), 0).(*kmsg.StreamsGroupHeartbeatResponse).Status
+		return len(statuses) == 1 && strings.Contains(statuses[0].StatusDetail, cause)
+	}
+	testutil.Eventually(t, "the member learns the cause", func() bool { return waitsFor(app, "could not be created: state") })
+	s.wantAudit("permission denied", "user:app", "object", "topic:state")
+	describe := s.request(kmsg.StreamsGroupDescribe, 1)
+	if got := app.want(describe, 0).(*kmsg.StreamsGroupDescribeResponse).Groups[0]; got.State != "NotReady" {
+		t.Errorf("the group is %s", got.State)
+	}
+	s.login("viewer").want(describe, 29)
+	testutil.Eventually(t, "the owner's heartbeat creates the topic", func() bool { return !waitsFor(owner, "") })
 }

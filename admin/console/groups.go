@@ -145,6 +145,8 @@ func (g group) Tone() string {
 		return "ok"
 	case kafka.StateEmpty:
 		return ""
+	case kafka.StateNotReady:
+		return "bad"
 	default:
 		return "warn"
 	}
@@ -154,6 +156,9 @@ func (g group) Tone() string {
 func (g group) QueueLink(topic string) string {
 	return link("queues", "open") + "?" + url.Values{"stream": {topic}, "group": {g.Name}}.Encode()
 }
+
+// TopicLink returns the page of a topic.
+func (group) TopicLink(name string) string { return topicLink(name) }
 
 // ProtocolName returns the name of the rebalance protocol.
 func (g group) ProtocolName() string {

@@ -33,7 +33,7 @@ const (
 type GroupRow struct {
 	Group        string `json:"group"`
 	State        string `json:"state"`
-	Type         string `json:"type"` // only classic, consumer and share groups can be described
+	Type         string `json:"type"`
 	ProtocolType string `json:"protocol_type"`
 	Members      int    `json:"members"`
 	Coordinator  int32  `json:"coordinator"`
@@ -115,7 +115,7 @@ func (c *Client) groupRows(ctx context.Context, listed kadm.ListedGroups, states
 
 // canDescribe reports whether Groups supports a listed type. Old brokers report no type.
 func canDescribe(groupType string) bool {
-	supported := []string{"", groupTypeClassic, groupTypeConsumer, GroupTypeShare}
+	supported := []string{"", groupTypeClassic, groupTypeConsumer, GroupTypeShare, GroupTypeStreams}
 	return slices.Contains(supported, strings.ToLower(groupType))
 }
 
@@ -123,11 +123,15 @@ func canDescribe(groupType string) bool {
 type Group struct {
 	Name         string
 	State        string
-	Type         string // classic, consumer or share
+	Type         string // classic, consumer, share or streams
 	ProtocolType string // "consumer" for consumers; empty if the group only stores offsets
 	Protocol     string // the assignor; empty until one is selected
 	Coordinator  Coordinator
 	Members      []GroupMember
+
+	// Only a Streams group has these.
+	NotReady      string // why it is in that state
+	Subtopologies []Subtopology
 }
 
 // Coordinator identifies the broker that coordinates a group.
@@ -146,6 +150,12 @@ type GroupMember struct {
 	Partitions []TopicPartitions `json:"partitions"`
 	// AssignmentBytes is the size of the opaque assignment of a non-consumer member. It is 0 for consumers.
 	AssignmentBytes int `json:"assignment_bytes,omitempty"`
+
+	// Only a member of a Streams group has these. It is one thread of a process.
+	Process  string `json:"process_id,omitempty"`
+	Endpoint string `json:"endpoint,omitempty"` // for interactive queries
+	Active   Tasks  `json:"active_tasks,omitempty"`
+	Standby  Tasks  `json:"standby_tasks,omitempty"`
 }
 
 // TopicPartitions lists partitions of one topic in ascending order.
@@ -155,7 +165,7 @@ type TopicPartitions struct {
 }
 
 // Groups describes the named groups, omitting those that do not exist. DescribeGroups reports a KIP-848 group in the
-// same way as a nonexistent one, so such groups are retried with ConsumerGroupDescribe, and then ShareGroupDescribe.
+// same way as a nonexistent one, so such groups are retried with the requests for the other types.
 func (c *Client) Groups(ctx context.Context, names []string) (map[string]Group, error) {
 	out := map[string]Group{}
 	if len(names) == 0 {
@@ -194,7 +204,10 @@ func (c *Client) Groups(ctx context.Context, names []string) (map[string]Group, 
 			return nil, Wrap("look up group "+g.Group, g.Err, "")
 		}
 	}
-	return out, c.addShareGroups(ctx, out, others)
+	if err := c.addShareGroups(ctx, out, others); err != nil {
+		return out, err
+	}
+	return out, c.addStreamsGroups(ctx, out, others)
 }
 
 // Group describes one group and returns an error if it does not exist.
@@ -219,8 +232,7 @@ func (c *Client) UndescribedGroupError(ctx context.Context, name string) error {
 	if listed, ok := resp.(*kmsg.ListGroupsResponse); ok {
 		for _, g := range listed.Groups {
 			if g.Group == name && !canDescribe(g.GroupType) {
-				return rejectedf("group %q has type %s: only %s, %s and %s groups are supported", name, g.GroupType,
-					groupTypeClassic, groupTypeConsumer, GroupTypeShare)
+				return rejectedf("group %q has type %s, which is not supported", name, g.GroupType)
 			}
 		}
 	}
@@ -242,6 +254,7 @@ const (
 	keyListGroups            = 16
 	keyConsumerGroupDescribe = 69 // KIP-848
 	keyShareGroupDescribe    = 77 // KIP-932
+	keyStreamsGroupDescribe  = 89 // KIP-1071
 )
 
 // SupportsAPI reports whether any broker supports the API key. It assumes support if no broker responds.

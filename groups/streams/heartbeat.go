@@ -117,6 +117,9 @@ func (g *Group) Heartbeat(env *Env, r *Heartbeat) (Response, error) {
 	m = g.put(env, m, &p)
 	if r.Epoch == roster.JoinEpoch {
 		g.releaseRevoked(m)
+		m.reported = 0 // a client reports again after it has joined
+	} else if owned != nil {
+		m.reported = hashTasks(*owned)
 	}
 	if r.Shutdown {
 		g.ShutdownBy = cmp.Or(g.ShutdownBy, m.ID)

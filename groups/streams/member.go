@@ -50,6 +50,7 @@ type Member struct {
 	// These change often and only guide the assignor, so they are not stored.
 	offsets, endOffsets taskOffsets
 
+	reported   uint64    // the hash of its latest report after the join; 0 if that is unknown
 	connection uint64    // of its latest heartbeat; 0 if that is unknown
 	lostAt     time.Time // when it counts as dead, because it has closed that connection; otherwise zero
 }
@@ -117,7 +118,7 @@ func (m *Member) inUse(owned *Tasks) *Tasks {
 
 // reconcile moves m toward its target. owned is nil if the member did not report its tasks.
 func (g *Group) reconcile(now time.Time, m *Member, owned *Tasks) {
-	if m.Reconciled(&m.Epochs, g.AssignmentEpoch) {
+	if m.Reconciled(&m.Epochs, g.AssignmentEpoch) || owned == nil && m.awaitsReport() {
 		return
 	}
 	g.step(now, m, owned)
@@ -135,15 +136,41 @@ func (g *Group) reconcile(now time.Time, m *Member, owned *Tasks) {
 	m.Assigned = m.Assigned.Without(promoted)
 }
 
-func (g *Group) step(now time.Time, m *Member, owned *Tasks) {
-	var awaitPromotion []Task // revoking these would close their stores
+// awaitsReport reports whether the next step needs a report from m. A client sends one only if its tasks differ from
+// its last report. If the group took back what the client has not confirmed yet, the client could therefore go from the
+// old assignment to an equal new one without a report, and would hold up the task until its rebalance timeout.
+func (m *Member) awaitsReport() bool {
+	if len(m.Revoking) > 0 {
+		return true
+	}
+	revoked := m.Assigned.Without(m.keeps())
+	return len(revoked) > 0 && hashTasks(m.Assigned.Without(revoked).With(m.demotions(revoked))) == m.reported
+}
+
+// keeps returns m's target, and the standbys that await their promotion. Revoking those would close their stores.
+func (m *Member) keeps() Tasks {
+	var standbys []Task
 	for _, t := range m.Assigned {
 		if t.Standby && m.Target.Contains(t.active()) {
-			awaitPromotion = append(awaitPromotion, t)
+			standbys = append(standbys, t)
 		}
 	}
+	return m.Target.With(standbys)
+}
+
+// demotions returns the standbys in m's target that replace revoked tasks, unless it has them.
+func (m *Member) demotions(revoked Tasks) (standbys []Task) {
+	for _, t := range revoked {
+		if s := t.standby(); m.Target.Contains(s) && !m.holds(s) {
+			standbys = append(standbys, s)
+		}
+	}
+	return standbys
+}
+
+func (g *Group) step(now time.Time, m *Member, owned *Tasks) {
 	if m.Reconcile(m, &roster.Step[Task]{
-		Epoch: g.AssignmentEpoch, Keep: m.Target.With(awaitPromotion), Owned: m.inUse(owned),
+		Epoch: g.AssignmentEpoch, Keep: m.keeps(), Owned: m.inUse(owned),
 		RevokeBy: now.Add(m.RebalanceTimeout),
 		Take:     func(t Task) bool { return g.take(m, t) }, Free: func(t Task) { g.free(m, t) },
 	}) {
@@ -155,14 +182,12 @@ func (g *Group) step(now time.Time, m *Member, owned *Tasks) {
 // demote assigns the standbys that replace tasks which m is revoking, and reports whether there are any. The client
 // gets both changes in one response, and keeps its stores open. The active task is free only once it reports that.
 func (g *Group) demote(m *Member) bool {
-	var standbys []Task
-	for _, t := range m.Revoking {
-		if s := t.standby(); m.Target.Contains(s) && !m.holds(s) {
-			standbys, m.Acquired[s] = append(standbys, s), m.Epoch
-		}
-	}
+	standbys := m.demotions(m.Revoking)
 	if len(standbys) == 0 {
 		return false
+	}
+	for _, t := range standbys {
+		m.Acquired[t] = m.Epoch
 	}
 	m.Assigned, g.endpoints = m.Assigned.With(standbys), nil
 	g.members.Touch(m)

@@ -2,6 +2,7 @@ package streams
 
 import (
 	"cmp"
+	"hash/maphash"
 
 	"github.com/felixlog/felix/groups/roster"
 )
@@ -29,6 +30,16 @@ func (t Task) standby() Task { return Task{t.Subtopology, t.Partition, true} }
 
 // Tasks is an immutable, sorted set of tasks.
 type Tasks = roster.Set[Task]
+
+var tasksSeed = maphash.MakeSeed()
+
+// hashTasks returns a hash that is not 0. It is valid only in this process.
+func hashTasks(tasks Tasks) (sum uint64) {
+	for _, t := range tasks {
+		sum += maphash.Comparable(tasksSeed, t)
+	}
+	return max(sum, 1)
+}
 
 // TaskList names tasks of one subtopology, as requests and responses do.
 type TaskList struct {

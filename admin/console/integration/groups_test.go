@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
+	"github.com/felixlog/felix/server/testcluster"
 )
 
 func TestGroupPageFollowsItsCoordinator(t *testing.T) {
@@ -53,6 +54,19 @@ func TestShareGroupPagesShowTopicsAndLag(t *testing.T) {
 	secret := createUser(t, node, "viewer", "kafka.describe:kafka-group:default/*")
 	// The user may not describe the group's topic.
 	signIn(t, node, "viewer", secret).get("/groups/g").want(http.StatusForbidden)
+}
+
+func TestStreamsGroupPageShowsItsTasksOrWhyItWaits(t *testing.T) {
+	node := servertest.Start(t)
+	conn, join := testcluster.DialKafka(t, []string{node.Addrs().Kafka}), testcluster.StreamsJoin("g", "<a>", "orders")
+	testcluster.AwaitStreams(t, conn, join, func(*kmsg.StreamsGroupHeartbeatResponse) bool { return true })
+	b := signInByLink(t, node)
+	b.await("/groups", "<td>streams</td>", "NotReady")
+	b.await("/groups/g", "because source topics are missing: orders", ">g-changelog</a>")
+
+	node.CreateStream("orders", 2)
+	testcluster.AwaitStreams(t, conn, join, testcluster.HasTasks)
+	b.await("/groups/g", "process-&lt;a&gt;", "queries:7070", ">0_0-1<", "no commit").without("has no tasks")
 }
 
 func TestPagesMarkAnUnavailablePartition(t *testing.T) {

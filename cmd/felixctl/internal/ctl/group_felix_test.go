@@ -16,6 +16,7 @@ import (
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
+	"github.com/felixlog/felix/server/testcluster"
 )
 
 // startNodeWithRecords starts a node with the topics orders (3 partitions of 10 records, one second apart from
@@ -266,4 +267,31 @@ func TestGroupCommandsOnShareGroup(t *testing.T) {
 	run(cli.ExitOK, "group list", "workers", "share")
 	run(cli.ExitOK, "group describe workers", "share, simple", "felixctl queue ls")
 	run(cli.ExitOK, "group delete workers --yes", "deleted")
+}
+
+func TestStreamsGroupIsDescribedResetAndDeleted(t *testing.T) {
+	addr, flag := startNodeWithRecords(t)
+	run, conn := runner(t, flag), testcluster.DialKafka(t, []string{addr})
+	always := func(*kmsg.StreamsGroupHeartbeatResponse) bool { return true }
+	join := testcluster.StreamsJoin("totals", "a", "orders", "refunds")
+	testcluster.AwaitStreams(t, conn, join, always)
+	run(cli.ExitOK, "group list --state notready", "totals", "streams")
+	run(cli.ExitOK, "group describe totals", "source topics are missing: refunds", "keeps state in totals-changelog")
+
+	run(cli.ExitOK, "topic create refunds -p 1")
+	testcluster.AwaitStreams(t, conn, join, testcluster.HasTasks)
+	run(cli.ExitOK, "group describe totals", "process-a", "queries:7070", "0_0-2")
+	info := decode[[]kafkacmd.GroupInfo](t, run(cli.ExitOK, "group describe totals -o json"))[0]
+	if len(info.Offsets) != 4 || info.Offsets[3].Owner != "a" || info.NotReady != "" {
+		t.Errorf("got %+v, want the four partitions of the sources", info)
+	}
+	const reset = "group reset-offsets totals --topic orders --to-earliest --execute"
+	run(cli.ExitRejected, reset, "1 member")
+
+	join.Topology, join.MemberEpoch = nil, -1
+	testcluster.AwaitStreams(t, conn, join, always)
+	run(cli.ExitOK, reset)
+	run(cli.ExitOK, "group describe totals", "streams", "30")
+	run(cli.ExitOK, "group delete totals --yes")
+	run(cli.ExitOK, "topic list", "totals-changelog")
 }

@@ -22,7 +22,7 @@ func (a *app) groupCommand() *cobra.Command {
 // groupStates lists the valid values of --state.
 var groupStates = []string{
 	kafka.StateEmpty, "PreparingRebalance", "CompletingRebalance", "Stable", "Assigning", "Reconciling",
-	kafka.StateDead,
+	kafka.StateNotReady, kafka.StateDead,
 }
 
 // parseStates validates --state values, ignoring case, and returns their canonical spellings.

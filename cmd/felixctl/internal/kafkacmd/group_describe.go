@@ -15,15 +15,17 @@ import (
 
 // GroupInfo is the output of "group describe" for one group. Sections that were not requested are omitted.
 type GroupInfo struct {
-	Group        string              `json:"group"`
-	State        string              `json:"state"`
-	Type         string              `json:"type"` // classic or consumer
-	ProtocolType string              `json:"protocol_type"`
-	Protocol     string              `json:"protocol"`
-	Coordinator  kafka.Coordinator   `json:"coordinator"`
-	MemberCount  int                 `json:"member_count"`
-	Members      []kafka.GroupMember `json:"members,omitzero"`
-	Offsets      []kafka.GroupOffset `json:"offsets,omitzero"`
+	Group         string              `json:"group"`
+	State         string              `json:"state"`
+	Type          string              `json:"type"` // classic, consumer, share or streams
+	ProtocolType  string              `json:"protocol_type"`
+	Protocol      string              `json:"protocol"`
+	Coordinator   kafka.Coordinator   `json:"coordinator"`
+	MemberCount   int                 `json:"member_count"`
+	NotReady      string              `json:"not_ready,omitempty"` // why a Streams group is in that state
+	Subtopologies []kafka.Subtopology `json:"subtopologies,omitempty"`
+	Members       []kafka.GroupMember `json:"members,omitzero"`
+	Offsets       []kafka.GroupOffset `json:"offsets,omitzero"`
 	// TotalLag is the sum of the partition lags. It is nil if offsets were not requested, and -1 if it is unknown;
 	// see kafka.Lag.
 	TotalLag *int64 `json:"total_lag,omitempty"`
@@ -39,6 +41,7 @@ func (a *app) groupDescribeCommand() *cobra.Command {
 		Short: "Show a group's state, members, committed offsets and lag", Args: cli.OneToNArgs(0),
 		Long: `Show each group's state, protocol, coordinator and members. For each partition, show the committed offset,
 log start offset, high watermark, lag and owner. --state, --members and --offsets select sections.
+The state of a Streams group includes its subtopologies and, if it is not ready, the reason.
 
 Lag is the high watermark minus the committed offset. Without a committed offset it is "-" (-1 in JSON). So is
 the total, unless that partition is empty.
@@ -99,6 +102,9 @@ func describeGroups(
 			Coordinator: v.Coordinator,
 			MemberCount: len(v.Members),
 		}
+		if parts.state {
+			info.NotReady, info.Subtopologies = v.NotReady, v.Subtopologies
+		}
 		if parts.members {
 			info.Members = v.Members
 		}
@@ -135,6 +141,7 @@ func (a *app) printGroup(info GroupInfo, parts groupSections, several, separator
 			},
 			{"members", fmt.Sprint(info.MemberCount)},
 		}...)
+		fields = append(fields, streamsFields(info)...)
 	}
 	if parts.state || several {
 		if err := errors.Join(a.PrintFields(fields), a.PrintSeparator(parts.members || parts.offsets)); err != nil {
@@ -142,7 +149,7 @@ func (a *app) printGroup(info GroupInfo, parts groupSections, several, separator
 		}
 	}
 	if parts.members && (len(info.Members) > 0 || !parts.offsets) {
-		if err := a.printMembers(info.Members); err != nil {
+		if err := a.printMembers(info); err != nil {
 			return err
 		}
 		if err := a.PrintSeparator(parts.offsets); err != nil {
@@ -167,12 +174,40 @@ func formatProtocol(info GroupInfo) string {
 	return cli.OrDash(info.ProtocolType) + ", " + info.Protocol
 }
 
-func (a *app) printMembers(members []kafka.GroupMember) error {
-	rows := make([][]string, len(members))
-	for i, m := range members {
-		rows[i] = []string{m.MemberID, cli.OrDash(m.InstanceID), cli.OrDash(m.ClientID), m.Host, formatAssignment(m)}
+// streamsFields returns the lines that only a Streams group has.
+func streamsFields(info GroupInfo) (fields [][]string) {
+	if info.NotReady != "" {
+		fields = append(fields, []string{"not ready", info.NotReady})
 	}
-	return a.PrintTable([]string{"MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"}, rows)
+	for _, s := range info.Subtopologies {
+		text := "reads " + strings.Join(s.Inputs(), ", ")
+		if len(s.RepartitionSinks) > 0 {
+			text += "; repartitions into " + strings.Join(s.RepartitionSinks, ", ")
+		}
+		if len(s.Changelogs) > 0 {
+			text += "; keeps state in " + strings.Join(s.Changelogs, ", ")
+		}
+		fields = append(fields, []string{"subtopology " + s.ID, text})
+	}
+	return fields
+}
+
+func (a *app) printMembers(info GroupInfo) error {
+	header := []string{"MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"}
+	if info.Type == kafka.GroupTypeStreams {
+		header = []string{"MEMBER", "INSTANCE", "PROCESS", "HOST", "ENDPOINT", "ACTIVE TASKS", "STANDBY TASKS"}
+	}
+	rows := make([][]string, len(info.Members))
+	for i, m := range info.Members {
+		rows[i] = []string{m.MemberID, cli.OrDash(m.InstanceID), cli.OrDash(m.ClientID), m.Host, formatAssignment(m)}
+		if info.Type == kafka.GroupTypeStreams { // its client ID only repeats the group and the process
+			rows[i] = []string{
+				m.MemberID, cli.OrDash(m.InstanceID), cli.OrDash(m.Process), m.Host, cli.OrDash(m.Endpoint),
+				cli.OrDash(m.Active.String()), cli.OrDash(m.Standby.String()),
+			}
+		}
+	}
+	return a.PrintTable(header, rows)
 }
 
 // formatAssignment formats a member's partitions as "orders:0-3,5 payments:1". For an opaque assignment it shows the
