@@ -251,9 +251,16 @@ func TestPublisherReportsFullStreamMemory(t *testing.T) {
 	p, err := connectToFixture(t, n, dir).NewPublisher(client.Stream{Name: activeTopic}, client.PublisherOptions{})
 	noError(t, err)
 
+	// While the stream that has authenticated the connection is still open, a new one can use its user's guaranteed
+	// part of a full component. So that part is filled too.
 	share := n.memory.Share(budget.NativeConnections)
 	// The limit is elastic: it rises whenever another component releases memory.
 	limit := 2 * share.Limit()
+	for _, u := range n.memory.Usage() {
+		if u.Component == budget.NativeConnections && u.User != "" {
+			share = share.For(u.Owner)
+		}
+	}
 	share.Charge(limit)
 	_, err = p.PublishBatchTo(ctx, 0, nil, []byte("rejected"))
 	wantErrorIs(t, err, client.ErrLimitExceeded)
