@@ -23,6 +23,19 @@ func TestFormatOfTheSeedOfKeyPairs(t *testing.T) {
 	}
 }
 
+func TestFormatOfAnSQSQueueAndOfCopiedSettings(t *testing.T) {
+	d := fullSnapshot()
+	d.MetadataVersion, d.GroupConfigs[0].Group, d.GroupConfigs[0].Tenant = 4, metadata.SQSGroup, d.Topics[0].Tenant
+	d.GroupConfigs[0].Topic = d.Topics[0].Id
+	d.GroupConfigs[0].Values = map[string]string{"sqs": "DelaySeconds=5&OwnsTopic=true", "copied_settings": "east order sqs"}
+	image, err := DecodeSnapshot(testutil.Fixture(t, "snapshot-v4-sqs-queue", EncodeSnapshot(imageOfDelta(t, d))), nil)
+	testutil.Must(t, err)
+	q := metadata.SQSQueueOf(image, image.TopicByID([16]byte(d.Topics[0].Id)))
+	mirror, keys := q.Config.CopiedBy()
+	testutil.ExpectDecoded(t, []any{true, "5", "east", []string{"order", "sqs"}},
+		[]any{q.OwnsTopic(), q.Attribute(metadata.SQSDelaySeconds), mirror, keys}, nil)
+}
+
 func TestSQSNeedsMetadataVersion4(t *testing.T) {
 	d := fullSnapshot()
 	d.MetadataVersion = 3

@@ -75,6 +75,15 @@ func (q Queue) CheckNotDeleted(ctx context.Context) error {
 	return q.do(ctx, func(m *machine) error { return m.checkNotDeleted(q.name, 0) })
 }
 
+// Exists reports whether the shard has the group, in any phase. It returns ErrDeleted if the group was retired.
+func (q Queue) Exists(ctx context.Context) (exists bool, err error) {
+	err = q.do(ctx, func(m *machine) error {
+		exists = m.groups[q.name] != nil
+		return m.checkNotDeleted(q.name, 0)
+	})
+	return exists, err
+}
+
 // Inherit stores the marker of another partition, unless this one has the group or a marker.
 func (q Queue) Inherit(ctx context.Context, d Deletion) error {
 	return q.commit(ctx, func(m *machine) error {
@@ -137,12 +146,14 @@ func (m *machine) applyDeletion(name string, value []byte) {
 func (m *machine) expireDeletions() {
 	image := m.s.opts.Image()
 	for name, d := range m.deletions {
-		expired := image.ShelfTime().AgeMs(d.UnixMs, m.s.nowMs()) >= deletionLifetime.Milliseconds()
-		// Only its marker keeps an SQS queue deleted while its settings exist, and only CreateQueue may end that.
-		if expired && !metadata.QueueConfig(image, m.topic, name).IsSQS() {
-			m.deleteGroup(name) // what an interrupted Deletion has left
-			m.removeDeletion(name)
-			m.split()
+		if image.ShelfTime().AgeMs(d.UnixMs, m.s.nowMs()) < deletionLifetime.Milliseconds() {
+			continue
 		}
+		m.deleteGroup(name) // what an interrupted Deletion has left
+		// Only its marker keeps an SQS queue deleted while its settings exist, and only CreateQueue may end that.
+		if !metadata.QueueConfig(image, m.topic, name).IsSQS() {
+			m.removeDeletion(name)
+		}
+		m.split()
 	}
 }

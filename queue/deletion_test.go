@@ -50,6 +50,20 @@ func TestRetiredSQSQueueStaysDeletedAsLongAsItHasItsSettings(t *testing.T) {
 	})
 }
 
+func TestInterruptedDeletionOfAnSQSQueueIsCompleted(t *testing.T) {
+	run(t, Options{}, 1, func(ctx context.Context, h *harness) {
+		h.configure(metadata.SQSKey, "OwnsTopic=true")
+		h.wantPoll(upTo(9), "0/1")
+		h.ok(h.commit(ctx, func(m *machine) error {
+			m.putDeletion(h.name, Deletion{UnixMs: m.s.nowMs()})
+			return nil
+		}))
+		time.Sleep(deletionLifetime)
+		h.maintain()
+		h.equal(h.liveRecordTypes(), []recordType{deletionRecord})
+	})
+}
+
 func TestRetiredQueueIsCreatedOnlyOnPurpose(t *testing.T) {
 	for name, create := range map[string]func(context.Context, *harness){
 		"seek":   func(ctx context.Context, h *harness) { h.equal(results(h.Seek(ctx, 1, false)), "[1 true <nil>]") },

@@ -281,3 +281,13 @@ func TestCommitOfAnEarlierChangeDoesNotUndoALaterOne(t *testing.T) {
 		h.wantAfter(time.Second, "0/2")
 	})
 }
+
+func TestFormatOfAProvisionalLocalUse(t *testing.T) {
+	m := newReplayMachine()
+	key := func(kind recordType) []byte { return []byte{byte(kind), keyPrefixBytes: 'g'} }
+	testutil.Must(t, m.Apply(nil, &projection.Record{Key: key(cursorRecord), Value: make([]byte, 12)}))
+	var r projection.Record
+	r.Key, r.Value = testutil.RecordFixture(t, "v4-local-provisional", key(localRecord), []byte{byte(usedProvisionally)})
+	err := m.Apply(nil, &r)
+	testutil.ExpectDecoded(t, usedProvisionally, m.groups["g"].source.use, err)
+}

@@ -54,6 +54,7 @@ type splitCluster struct {
 	controller, broker *Node
 	brokerSettings     provision.Settings
 	logs               *observer.ObservedLogs // of the controller
+	brokerLogs         *observer.ObservedLogs
 	clientCA           *testcert.Cert
 }
 
@@ -87,7 +88,10 @@ func startSplitCluster(t *testing.T) *splitCluster {
 	})
 	c.check(err)
 	issueBrokerCertificate(t, plan[1])
-	c.broker = startMember(t, plan[1])
+	core, c.brokerLogs = observer.New(zap.InfoLevel)
+	c.broker, err = Start(memnet.Context(t), Options{Settings: plan[1], Logger: zap.New(core)})
+	c.check(err)
+	t.Cleanup(c.broker.Abort)
 	return c
 }
 

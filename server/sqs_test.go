@@ -9,8 +9,11 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testhttp"
 	"github.com/felixlog/felix/internal/testutil"
@@ -140,7 +143,7 @@ func TestSQSClientSeesOnlyWhatItsTenantAndItsDenialsAllow(t *testing.T) {
 		foreign.Expect(403, "#SignatureDoesNotMatch", "ListQueues", "", "")
 		foreign.KeyID = "dummy"
 		foreign.Expect(403, "#InvalidClientTokenId", "ListQueues", "", "")
-		for _, entry := range c.logs.All() {
+		for _, entry := range append(c.logs.All(), c.brokerLogs.All()...) {
 			if text := fmt.Sprint(entry.Message, entry.ContextMap()); strings.Contains(text, root.SecretKey) || strings.Contains(text, "AWS4") {
 				t.Errorf("the log has %s", text)
 			}
@@ -172,5 +175,68 @@ func TestWaitingSQSWorkerGetsNoMessageAfterItsRevocation(t *testing.T) {
 		root.Expect(200, "jobs", "GetQueueUrl", "", `"QueueName":"jobs"`)
 		unused.Expect(503, "#ServiceUnavailable", "GetQueueUrl", "", `"QueueName":"jobs"`)
 		root.Expect(503, "cannot reach a controller", "DeleteQueue", "jobs", "")
+	})
+}
+
+func TestSQSAuditsFailedSignaturesAndPurgesAndAppliesQuotas(t *testing.T) {
+	testutil.SlowWithRace(t)
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		c := startSplitCluster(t)
+		root := c.sqsUser("default", "root", "tenant.manage tenant:default")
+		root.Expect(200, "", "CreateQueue", "", `"QueueName":"jobs"`)
+		const list = "X-Amz-Target: AmazonSQS.ListQueues"
+		root.Client.Expect(403, "#InvalidClientTokenId", "POST /", "{}", list)
+		if resp := root.Client.Call("GET /", "{}", list); strings.Contains(resp.Body, "#") {
+			t.Errorf("a GET request was taken for an action: %s", resp.Body)
+		}
+		stranger := root
+		stranger.KeyID = "dummy"
+		stranger.Expect(403, "--key-pair", "ListQueues", "", "")
+
+		failures := func() int {
+			return c.brokerLogs.FilterMessage("authentication failed").FilterFieldKey("principal").Len()
+		}
+		before, forged := failures(), root
+		forged.SecretKey = "wrong"
+		if forged.Expect(403, "#SignatureDoesNotMatch", "PurgeQueue", "jobs", ""); failures() != before+1 {
+			t.Error("the wrong signature is not audited")
+		}
+		root.Expect(200, "", "PurgeQueue", "jobs", "")
+		if n := c.brokerLogs.FilterField(zap.String("operation", "PurgeQueue")).Len(); n != 1 {
+			t.Errorf("%d purges are audited", n)
+		}
+
+		res, err := c.controller.seeder.Propose(t.Context(), metadata.SetClientQuotas{Changes: []metadata.QuotaChange{{
+			Entity: metadata.QuotaEntity{Tenant: "default", User: metadata.QuotaName{Kind: metadata.QuotaDefault}},
+			Rates:  []metadata.RateChange{{Rate: metadata.ProducerByteRate, Value: 1024}},
+		}}})
+		c.check(errors.Join(err, res.Err, c.broker.controller.Sync(t.Context())))
+		root.Expect(200, "", "SendMessage", "jobs", `"MessageBody":"`+strings.Repeat("m", 200_000)+`"`)
+		root.Expect(400, "#RequestThrottled", "SendMessage", "jobs", `"MessageBody":"m"`)
+	})
+}
+
+func TestFirstMessageCompletesAnInterruptedSQSQueue(t *testing.T) {
+	testutil.SlowWithRace(t)
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		c := startSplitCluster(t)
+		res, err := c.controller.seeder.Propose(t.Context(), metadata.ChangeSQSQueue{
+			Action: metadata.CreateSQSQueue, Topic: metadata.NewTopic{
+				ID: ids.TopicID{7}, Tenant: "default", Namespace: "default", Name: "jobs", Partitions: 1, ReplicationFactor: 1,
+				Durable: true, KafkaSemantics: true,
+			},
+		})
+		c.check(errors.Join(err, res.Err))
+		publisher := c.sqsUser("default", "publisher", "stream.publish stream:default/default/jobs")
+		publisher.Expect(200, "", "SendMessage", "jobs", `"MessageBody":"kept"`)
+		time.Sleep(time.Second)
+		root := c.sqsUser("default", "root", "tenant.manage tenant:default")
+		root.Expect(200, `"ApproximateNumberOfMessages":"1"`, "GetQueueAttributes", "jobs", `"AttributeNames":["All"]`)
+		queues := c.request(c.controller, http.StatusOK, "GET /v1/tenants/default/queue-groups", c.token("admin", auth.AudienceControlPlane), "")
+		if !strings.Contains(queues, `"sqs"`) {
+			t.Errorf("no group protects the message: %s", queues)
+		}
 	})
 }

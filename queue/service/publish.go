@@ -193,8 +193,14 @@ func (x *Session) publishSingly(jobs []*NewJob) (failure error) {
 
 func (l leading) publish(ctx context.Context, c publishCall) (res published, _ error) {
 	q, err := l.open(ctx)
-	if err == nil {
-		err = q.CheckNotDeleted(ctx)
+	if err != nil {
+		return res, err
+	}
+	exists, err := q.Exists(ctx)
+	// An interrupted creation can leave only the queue's settings, and retention spares only the jobs of a group. On a
+	// read-only topic, the write fails with the better error.
+	if err == nil && !exists && !l.topic.ReadOnly() {
+		err = q.Start(ctx, Earliest, 0)
 	}
 	if err != nil {
 		return res, err

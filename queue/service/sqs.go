@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 
 	"go.uber.org/zap"
@@ -232,8 +233,11 @@ func (r SQS) createAgain(
 	defer cancel()
 	info, _ := r.s.opts.Cluster.describe(ctx, t.Shard(0), metadata.SQSGroup) // without a leader, start fails too
 	if info.Retired {
-		if cmd.RetentionSeconds == metadata.SQSRetentionSeconds(t) {
-			cmd.RetentionSeconds = 0 // its creator need not have the permission to change the topic
+		// Its creator need not have the permission to change the topic. The reported period alone proves nothing, because
+		// it is limited to the range of SQS, and may be a default that spares unfinished messages.
+		isSet := t.Overrides["retention.ms"] == strconv.FormatInt(1000*cmd.RetentionSeconds, 10)
+		if isSet || !q.OwnsTopic() && cmd.RetentionSeconds == metadata.SQSRetentionSeconds(t) {
+			cmd.RetentionSeconds = 0
 		}
 		if err := r.apply("CreateQueue", onTopic(cmd, metadata.ConfigureSQSQueue, t)); err != nil {
 			return nil, err
@@ -248,7 +252,10 @@ func (r SQS) createAgain(
 			{Name: metadata.QueueDeadLetterTopic, Op: kafkaconfig.ConfigSet, Value: name},
 		}}
 		// The application must start even if it may not do this. Status reports the dead letters that wait.
-		_ = r.apply("CreateQueue", onTopic(optIn, metadata.ConfigureSQSQueue, t))
+		err := r.apply("CreateQueue", onTopic(optIn, metadata.ConfigureSQSQueue, t))
+		if MayBeDeleted(err) || err != nil && errcode.Of(err).Info().Retriable { // a repeat can succeed
+			return nil, err
+		}
 	}
 	return q, r.start(t)
 }

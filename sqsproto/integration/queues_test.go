@@ -10,10 +10,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestRepeatedCreationComparesOnlyTheGivenAttributes(t *testing.T) {
@@ -177,6 +179,44 @@ func TestQueueThatAnotherProtocolHasDeletedTakesNoMessageUntilItIsCreated(t *tes
 		c.receive("jobs", "new")
 		if c.Expect(200, "{}", "DeleteQueue", "jobs", ""); c.hasTopic("jobs") {
 			t.Error("the queue no longer owns its topic")
+		}
+	})
+}
+
+func TestQueueThatIsCreatedAgainGetsTheRetentionThatItOnlyReported(t *testing.T) {
+	testSQS(t, 1, func(t *testing.T, c *cluster) {
+		c.create("jobs")
+		c.expectAttribute("jobs", "MessageRetentionPeriod", "604800")
+		c.deleteNatively("jobs")
+		c.create("jobs", `"MessageRetentionPeriod":"604800"`)
+		if got := c.topicConfig("jobs", "retention.ms"); got.Source != kmsg.ConfigSourceDynamicTopicConfig {
+			t.Errorf("the retention is %s, from %v", got.MaybeValue(), got.Source)
+		}
+	})
+}
+
+func (c *cluster) topicConfig(topic, name string) kadm.Config {
+	described, err := kadm.NewClient(c.kafka()).DescribeTopicConfigs(c.T.Context(), topic)
+	testutil.Must(c.T, err)
+	configs := described[0].Configs
+	return configs[slices.IndexFunc(configs, func(c kadm.Config) bool { return c.Key == name })]
+}
+
+func TestRepeatedCreationOptsInOnlyItsOwnUndecidedDeadLetterQueue(t *testing.T) {
+	testSQS(t, 1, func(t *testing.T, c *cluster) {
+		const accepts = metadata.ConfigAcceptsDeadLetters
+		c.create("dead")
+		c.create("other")
+		c.create("jobs", redriveTo("dead", 1))
+		_, err := kadm.NewClient(c.kafka()).AlterTopicConfigs(t.Context(),
+			[]kadm.AlterConfig{{Name: accepts, Value: new("false")}}, "dead")
+		testutil.Must(t, err)
+		c.create("jobs", redriveTo("dead", 1))
+		c.Expect(400, "#QueueNameExists", "CreateQueue", "", creation("jobs", redriveTo("other", 1)))
+		for _, topic := range []string{"dead", "other"} {
+			if got := c.topicConfig(topic, accepts); got.MaybeValue() != "false" {
+				t.Errorf("%s accepts dead letters", topic)
+			}
 		}
 	})
 }
