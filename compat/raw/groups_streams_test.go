@@ -77,7 +77,7 @@ var _ = register(
 	},
 	Case{
 		ID:   "streams.shutdown",
-		What: "statuses after a leave that requests a shutdown: of a member; a new member; a member after all have left",
+		What: "statuses after a leave that requests a shutdown: of a member; a new member; one after all have left",
 		Want: "[4]; [4]; []",
 	},
 	Case{
@@ -116,8 +116,8 @@ var _ = register(
 		ID: "streams.admin",
 		What: "with a member: OffsetDelete of an input; DeleteGroups; classic Heartbeat; LeaveGroup; then " +
 			"DeleteGroups of the empty group; StreamsGroupDescribe of it; of a classic group",
-		Want: "GROUP_SUBSCRIBED_TO_TOPIC (86); NON_EMPTY_GROUP (68); UNKNOWN_MEMBER_ID (25); UNKNOWN_MEMBER_ID (25); " +
-			"0; GROUP_ID_NOT_FOUND (69); GROUP_ID_NOT_FOUND (69)",
+		Want: "GROUP_SUBSCRIBED_TO_TOPIC (86); NON_EMPTY_GROUP (68); UNKNOWN_MEMBER_ID (25); " +
+			"UNKNOWN_MEMBER_ID (25); 0; GROUP_ID_NOT_FOUND (69); GROUP_ID_NOT_FOUND (69)",
 	},
 	Case{
 		ID:   "streams.config-defaults",
@@ -172,7 +172,9 @@ func TestStreamsGroupRejectsInvalidHeartbeats(t *testing.T) {
 	m := c.newStreamsMember(c.newStreamsGroup(), reading("0", c.newTopic(2)))
 	expect(t, "streams.missing", codeName(m.probe(func(r *streamsHeartbeat) { r.MemberEpoch, r.Topology = 1, nil })))
 	owning := func(id string, partition int32) func(*streamsHeartbeat) {
-		return func(r *streamsHeartbeat) { r.ActiveTasks = taskList{{SubtopologyID: id, Partitions: []int32{partition}}} }
+		return func(r *streamsHeartbeat) {
+			r.ActiveTasks = taskList{{SubtopologyID: id, Partitions: []int32{partition}}}
+		}
 	}
 	expect(t, "streams.invalid-join", codeNames(
 		m.probe(func(r *streamsHeartbeat) { r.RebalanceTimeoutMillis = -1 }),
@@ -202,7 +204,8 @@ func TestStreamsGroupDelaysFirstAssignment(t *testing.T) {
 	m.mustBeat()
 	expect(t, "streams.first-response", fmt.Sprintf(
 		"epoch %d, status %v, %d tasks, task offset interval %d, acceptable lag %d",
-		m.epoch, m.statuses(), countTasks(m.active), m.last.TaskOffsetIntervalMillis, m.last.AcceptableRecoveryLag))
+		m.epoch, m.statuses(), countTasks(m.active), m.last.TaskOffsetIntervalMillis, m.last.AcceptableRecoveryLag,
+	))
 }
 
 // handover is a group in which the second member has taken two of the first member's four tasks.
@@ -421,8 +424,8 @@ func TestStreamsGroupConfigs(t *testing.T) {
 	expect(t, "streams.config-timing",
 		values("heartbeat.interval.ms", "assignment.interval.ms", "initial.rebalance.delay.ms"))
 	alter := func(name, value string) int16 { return c.alterGroupConfig(group, "streams."+name, value) }
-	expect(t, "streams.config-invalid", codeNames(alter("num.standby.replicas", "2"), alter("num.standby.replicas", "3"),
-		alter("session.timeout.ms", "1"), alter("assignor.name", "other")))
+	expect(t, "streams.config-invalid", codeNames(alter("num.standby.replicas", "2"),
+		alter("num.standby.replicas", "3"), alter("session.timeout.ms", "1"), alter("assignor.name", "other")))
 	expect(t, "streams.config-tags", codeName(alter("rack.aware.assignment.tags", "zone")))
 }
 
@@ -442,7 +445,9 @@ func TestStreamsGroupExcludesOtherProtocols(t *testing.T) {
 func TestEmptyGroupConvertsToAndFromStreams(t *testing.T) {
 	c := dial(t)
 	group, topic := c.newStreamsGroup(), c.newTopic(1)
-	summary := func() string { return c.listGroups(5, nil, nil)[group].GroupType + ", " + c.stableOffset(group, topic) }
+	summary := func() string {
+		return c.listGroups(5, nil, nil)[group].GroupType + ", " + c.stableOffset(group, topic)
+	}
 	c.leave(group, joinAndSyncMembers(t, group, 1, nil)[0].id)
 	c.commit(commitRequest(9, group, topic, map[int32]int64{0: 7}))
 	m := c.newStreamsMember(group, reading("0", topic)).awaitTasks(1)

@@ -102,7 +102,8 @@ func TestStreamsGroupRejectsInvalidTopology(t *testing.T) {
 		join(withChangelog(source, kmsg.TopicInfo{Topic: uniqueName(t), NumPartitions: 1})),
 		join(reading("0")), join(repartitioned(0)),
 	))
-	expect(t, "streams-topology.regex", codeName(join(subtopology{SubtopologyID: "0", SourceTopicRegex: []string{"a.*"}})))
+	expect(t, "streams-topology.regex",
+		codeName(join(subtopology{SubtopologyID: "0", SourceTopicRegex: []string{"a.*"}})))
 
 	outOfRange := reading("0", source)
 	outOfRange.CopartitionGroups = []copartitionGroup{{SourceTopics: []int16{0, 1}}}
@@ -141,10 +142,13 @@ func TestStreamsGroupHasOneTopology(t *testing.T) {
 func TestStreamsGroupWaitsForItsSource(t *testing.T) {
 	c, source := dial(t), uniqueName(t)
 	m := c.newStreamsMember(c.newStreamsGroup(), withChangelog(source, kmsg.TopicInfo{Topic: uniqueName(t)}))
-	changelogSize := func() int32 { return m.describe().Topology.Subtopologies[0].StateChangelogTopics[0].NumPartitions }
+	changelogSize := func() int32 {
+		return m.describe().Topology.Subtopologies[0].StateChangelogTopics[0].NumPartitions
+	}
 	waiting, submitted := m.awaitStatus(1), changelogSize()
 	c.createTopic(source, 2)
-	expect(t, "streams-topology.missing-source", fmt.Sprintf("%s; %d tasks", waiting, countTasks(m.awaitReady().active)))
+	expect(t, "streams-topology.missing-source",
+		fmt.Sprintf("%s; %d tasks", waiting, countTasks(m.awaitReady().active)))
 	expect(t, "streams-topology.describe", fmt.Sprint(submitted, "; ", changelogSize()))
 
 	g := do[*kmsg.StreamsGroupDescribeResponse](c, &kmsg.StreamsGroupDescribeRequest{
@@ -172,22 +176,24 @@ func TestStreamsGroupReportsWrongPartitionCounts(t *testing.T) {
 
 func TestStreamsGroupDerivesPartitionCounts(t *testing.T) {
 	c := dial(t)
-	forced, derived, explicit, changelog := uniqueName(t), uniqueName(t), uniqueName(t), uniqueName(t)
+	joined, derived, fixed, changelog := uniqueName(t), uniqueName(t), uniqueName(t), uniqueName(t)
+	six, four := c.newTopic(6), c.newTopic(4)
+	both := copartitionGroup{SourceTopics: []int16{0}, RepartitionSourceTopics: []int16{0}}
 	m := c.newStreamsMember(c.newStreamsGroup(),
-		subtopology{SubtopologyID: "0", SourceTopics: []string{c.newTopic(6)}, RepartitionSinkTopics: []string{forced}},
+		subtopology{SubtopologyID: "0", SourceTopics: []string{six}, RepartitionSinkTopics: []string{joined}},
 		subtopology{
-			SubtopologyID: "1", SourceTopics: []string{c.newTopic(4)},
-			RepartitionSourceTopics: []kmsg.TopicInfo{{Topic: forced}},
-			RepartitionSinkTopics:   []string{derived, explicit},
+			SubtopologyID: "1", SourceTopics: []string{four},
+			RepartitionSourceTopics: []kmsg.TopicInfo{{Topic: joined}},
+			RepartitionSinkTopics:   []string{derived, fixed},
 			StateChangelogTopics:    []kmsg.TopicInfo{{Topic: changelog}},
-			CopartitionGroups:       []copartitionGroup{{SourceTopics: []int16{0}, RepartitionSourceTopics: []int16{0}}},
+			CopartitionGroups:       []copartitionGroup{both},
 		},
 		subtopology{SubtopologyID: "2", RepartitionSourceTopics: []kmsg.TopicInfo{{Topic: derived}}},
-		subtopology{SubtopologyID: "3", RepartitionSourceTopics: []kmsg.TopicInfo{{Topic: explicit, NumPartitions: 2}}},
+		subtopology{SubtopologyID: "3", RepartitionSourceTopics: []kmsg.TopicInfo{{Topic: fixed, NumPartitions: 2}}},
 	).awaitReady()
 	size := func(topic string) int { return len(c.metadata(9, topic).Topics[0].Partitions) }
 	expect(t, "streams-topology.counts", fmt.Sprintf("%d, %d, %d, %d; %d tasks",
-		size(forced), size(derived), size(explicit), size(changelog), countTasks(m.active)))
+		size(joined), size(derived), size(fixed), size(changelog), countTasks(m.active)))
 }
 
 func TestStreamsGroupCreatesInternalTopics(t *testing.T) {
@@ -210,6 +216,8 @@ func TestStreamsGroupCreatesInternalTopics(t *testing.T) {
 	invalid := kmsg.TopicInfo{Topic: uniqueName(t), Configs: policy("other")}
 	m = c.newStreamsMember(c.newStreamsGroup(), withChangelog(source, invalid))
 	summary := m.awaitStatus(3)
-	await(t, "the cause", func() bool { return strings.Contains(fmt.Sprint(m.mustBeat().last.Status), "cleanup.policy") })
+	await(t, "the cause", func() bool {
+		return strings.Contains(fmt.Sprint(m.mustBeat().last.Status), "cleanup.policy")
+	})
 	expect(t, "streams-topology.creation-fails", summary+"; the detail names the config")
 }
