@@ -127,10 +127,14 @@ if [ ! -e "$jars/tiered/kafka-storage-4.4.0-test-fixtures.jar" ]; then
     -DoutputDirectory="$PWD/$jars/tiered"
 fi
 
-# --- streams: the Kafka Streams word count application ---
+# --- streams: the Kafka Streams applications, and the oldest client with a stable KIP-1071 ---
 build_java bin/streams streams/java
+for name in kafka-streams kafka-clients; do
+  [ -e "$jars/streams-4.2/$name-4.2.1.jar" ] || mvn -q -B -f harness/pom.xml dependency:copy \
+    -Dartifact="org.apache.kafka:$name:4.2.1" -DoutputDirectory="$PWD/$jars/streams-4.2"
+done
 
-# --- the kafka-programs campaign: StreamsSmokeTest, which also needs the fixtures of the clients ---
+# --- streams and the kafka-programs campaign: the programs of Kafka's system tests, and the fixtures they need ---
 for artifact in kafka-streams:test kafka-streams:test-fixtures kafka-clients:test-fixtures; do
   name=${artifact%:*} classifier=${artifact#*:}
   [ -e "$jars/streams-tests/$name-4.4.0-$classifier.jar" ] || mvn -q -B -f harness/pom.xml dependency:copy \

@@ -15,8 +15,9 @@ import (
 
 // AppOptions configures an App.
 type AppOptions struct {
-	Dir      string   // holds state/ and the logs of all runs
-	Settings []string // name=value overrides of the defaults in WordCount.java
+	Dir       string   // holds state/ and the logs of all runs
+	Settings  []string // name=value overrides of the defaults in WordCount.java
+	OldClient bool     // use Kafka Streams 4.2
 }
 
 // App manages a restartable instance of the word count application. It is not safe for concurrent use.
@@ -40,7 +41,7 @@ func (a *App) Start() error {
 	argv = append(argv, "-Dorg.slf4j.simpleLogger.showDateTime=true",
 		"-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",
 		"-Djava.io.tmpdir="+a.o.Dir) // a killed process leaves its temporary files behind
-	argv = append(argv, a.job.mode.javaArgs()...)
+	argv = append(argv, a.job.mode.javaArgs(a.o)...)
 	argv = append(argv, a.job.addr, a.job.inputTopic(), a.job.outputTopic(),
 		"application.id="+a.job.ID, "state.dir="+a.stateDir(), "processing.guarantee="+string(a.job.mode))
 	var err error

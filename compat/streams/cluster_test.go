@@ -26,7 +26,7 @@ type clusterTest struct {
 	random  *rand.Rand
 }
 
-func newClusterTest(t *testing.T) clusterTest {
+func newClusterTest(t *testing.T, mode Mode) clusterTest {
 	t.Parallel()
 	kind := harness.Felix
 	if os.Getenv("PEER") == string(harness.Kafka) {
@@ -39,7 +39,7 @@ func newClusterTest(t *testing.T) clusterTest {
 	}})
 	c.must(err)
 	t.Cleanup(func() { c.must(c.cluster.Stop()) })
-	c.job, err = NewJob(t.Context(), c.cluster.Nodes[0].Addr(), "words", clusterPartitions, AtLeastOnce)
+	c.job, err = NewJob(t.Context(), c.cluster.Bootstrap(), "words", clusterPartitions, mode)
 	c.must(err)
 	t.Cleanup(c.job.Close)
 	return c
@@ -61,6 +61,43 @@ func (c clusterTest) context() context.Context {
 
 func (c clusterTest) await(ctx context.Context, check func() error) error {
 	return c.job.retry(ctx, func() error { return c.cluster.Each((*harness.Node).CheckAlive) }, check)
+}
+
+// newApp returns an unstarted instance that is killed when the test ends.
+func (c clusterTest) newApp(settings ...string) *App {
+	app := NewApp(c.job, AppOptions{Dir: c.TempDir(), Settings: settings})
+	c.Cleanup(func() {
+		if c.Failed() && app.child != nil {
+			c.Log(app.child.LogTail())
+		}
+		c.must(app.KillIfRunning())
+	})
+	return app
+}
+
+// start starts the instances and waits until they are running.
+func (c clusterTest) start(apps ...*App) {
+	c.Helper()
+	for _, app := range apps {
+		c.must(app.Start())
+	}
+	for _, app := range apps {
+		c.must(app.AwaitRunning(c.context()))
+	}
+}
+
+// verify requires exact counts of all input so far.
+func (c clusterTest) verify(step string, apps ...*App) {
+	c.Helper()
+	problems, _, err := c.job.Verify(c.context(), true, apps, func() (err error) {
+		for _, app := range apps {
+			err = errors.Join(err, app.CheckAlive())
+		}
+		return err
+	})
+	if err != nil || len(problems) > 0 {
+		c.Fatalf("%s: %v %q", step, err, problems)
+	}
 }
 
 // restartNodes restarts one node after the other, and waits for all replicas to be in sync after each.
@@ -130,7 +167,7 @@ func (c clusterTest) expire(topic string) {
 
 // Spark and other batch readers compute a range from the end offsets, and fail if an offset in it has no record.
 func TestJavaConsumerReadsConsecutiveOffsetsToTheEnd(t *testing.T) {
-	c := newClusterTest(t)
+	c := newClusterTest(t, AtLeastOnce)
 	java, err := driver.Java(t.Context())
 	c.must(err)
 	t.Cleanup(func() { c.must(java.Close()) })
@@ -169,39 +206,21 @@ func TestJavaConsumerReadsConsecutiveOffsetsToTheEnd(t *testing.T) {
 // Kafka Streams restores a store by reading its changelog up to the end offset. Retention deletes from the changelog of
 // a windowed store, so the application must also start when the changelog is empty.
 func TestWindowedStoreSurvivesRestartsAndRetention(t *testing.T) {
-	c := newClusterTest(t)
+	c := newClusterTest(t, AtLeastOnce)
 	// All records fall into one window, so the expected counts are the same as without windows.
-	app := NewApp(c.job, AppOptions{Dir: t.TempDir(), Settings: []string{"window.days=36500"}})
-	t.Cleanup(func() {
-		if t.Failed() && app.child != nil {
-			t.Log(app.child.LogTail())
-		}
-		c.must(app.KillIfRunning())
-	})
-	start := func() {
-		t.Helper()
-		c.must(app.Start())
-		c.must(app.AwaitRunning(c.context()))
-	}
-	verify := func(step string) {
-		t.Helper()
-		problems, _, err := c.job.Verify(c.context(), true, []*App{app}, app.CheckAlive)
-		if err != nil || len(problems) > 0 {
-			t.Fatalf("%s: %v %q", step, err, problems)
-		}
-	}
-	start()
+	app := c.newApp("window.days=36500")
+	c.start(app)
 	c.feedWhileRestarting()
-	verify("rolling restart")
+	c.verify("rolling restart", app)
 
 	c.must(errors.Join(app.Close(), app.Wipe(), c.restartNodes(c.context())))
-	start()
+	c.start(app)
 	c.feed()
-	verify("restore from the changelog")
+	c.verify("restore from the changelog", app)
 
 	c.must(errors.Join(app.Close(), c.restartNodes(c.context())))
 	c.expire(c.job.changelogTopic())
-	start()
+	c.start(app)
 	c.feed()
-	verify("empty changelog")
+	c.verify("empty changelog", app)
 }

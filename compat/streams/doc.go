@@ -5,6 +5,9 @@
 //
 // On three nodes, a windowed variant and a plain Java consumer run across rolling restarts and retention.
 //
+// With group.protocol=streams (KIP-1071), the tests on three nodes also cover internal topics, interactive queries,
+// migrations, permissions, kafka-streams-groups.sh and the programs of Apache Kafka's system tests.
+//
 // With exactly_once_v2, and for the equivalent Flink job in flink/, a read_committed consumer must see each word's
 // count rise by exactly one per occurrence, whatever is killed. Only `make campaign KIND=flink` runs Flink.
 //

@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/compat/harness"
 )
@@ -42,7 +44,7 @@ type Job struct {
 	dirtyCloses int // total across all instances at the previous Verify
 }
 
-// NewJob creates the input and output topics for the application id.
+// NewJob creates the input and output topics for the application id. addr lists brokers, separated by commas.
 func NewJob(ctx context.Context, addr, id string, partitions int32, mode Mode) (*Job, error) {
 	cl, err := dial(addr)
 	if err != nil {
@@ -65,7 +67,7 @@ func NewJob(ctx context.Context, addr, id string, partitions int32, mode Mode) (
 }
 
 func dial(addr string) (*kgo.Client, error) {
-	return kgo.NewClient(kgo.SeedBrokers(addr), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+	return kgo.NewClient(kgo.SeedBrokers(strings.Split(addr, ",")...), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerLinger(2*time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration {
 			return 50 * time.Millisecond
@@ -84,11 +86,29 @@ func (j *Job) MoveTo(addr string) error {
 	return nil
 }
 
+// SetGroupConfig sets a config of the application's group, such as streams.session.timeout.ms.
+func (j *Job) SetGroupConfig(ctx context.Context, name, value string) error {
+	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: j.ID,
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}},
+	}}
+	resp, err := req.RequestWith(ctx, j.cl)
+	if err == nil {
+		err = kerr.ErrorForCode(resp.Resources[0].ErrorCode)
+	}
+	if err != nil {
+		return fmt.Errorf("set %s of %s: %w", name, j.ID, err)
+	}
+	return nil
+}
+
 // Close closes the job's Kafka client. It does not delete the topics.
 func (j *Job) Close() { j.cl.Close() }
 
-func (j *Job) inputTopic() string       { return j.ID + "-lines" }
-func (j *Job) outputTopic() string      { return j.ID + "-output" }
+// The input and the output do not start with ID-, so permissions on the internal topics do not cover them.
+func (j *Job) inputTopic() string       { return j.ID + "_lines" }
+func (j *Job) outputTopic() string      { return j.ID + "_output" }
 func (j *Job) repartitionTopic() string { return j.ID + "-words-repartition" }
 func (j *Job) changelogTopic() string   { return j.ID + "-counts-changelog" }
 
@@ -239,7 +259,7 @@ func (j *Job) read(ctx context.Context, topic string, next map[int32]int64, visi
 	if len(open) == 0 {
 		return nil
 	}
-	reader, err := kgo.NewClient(kgo.SeedBrokers(j.addr),
+	reader, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(j.addr, ",")...),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: assign}),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.FetchMaxWait(100*time.Millisecond))

@@ -18,11 +18,14 @@ const (
 )
 
 // javaArgs returns the JVM's arguments, ending with the main class.
-func (m Mode) javaArgs() []string {
+func (m Mode) javaArgs(o AppOptions) []string {
 	name, heap, jars := "streams", "-Xmx192m", harness.KafkaJars()
 	if m == Flink {
 		name, heap, jars = "flink", "-Xmx384m", filepath.Join(harness.ModuleDir(), ".cache", "flink")
 	}
 	classpath := filepath.Join(harness.ModuleDir(), "bin", name) + ":" + filepath.Join(jars, "*")
+	if o.OldClient {
+		classpath = filepath.Join(jars, "streams-4.2", "*") + ":" + classpath
+	}
 	return []string{heap, "-cp", classpath, "io.felixlog.compat." + name + ".WordCount"}
 }

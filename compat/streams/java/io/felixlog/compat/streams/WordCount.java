@@ -1,5 +1,6 @@
 package io.felixlog.compat.streams;
 
+import java.io.IOException;
 import java.time.Duration;
 import java.time.LocalTime;
 import java.util.Arrays;
@@ -13,7 +14,6 @@ import org.apache.kafka.common.utils.Bytes;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.StreamsConfig;
-import org.apache.kafka.streams.Topology;
 import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse;
 import org.apache.kafka.streams.kstream.Consumed;
 import org.apache.kafka.streams.kstream.Grouped;
@@ -32,7 +32,8 @@ import org.apache.kafka.streams.state.WindowStore;
  *
  * <p>The arguments are the bootstrap address, the input topic, the output topic, and any number of name=value Kafka
  * Streams settings. Settings prefixed with "changelog." configure the changelog topic instead. With "window.days", the
- * words are counted in tumbling windows of that size.
+ * words are counted in tumbling windows of that size. With "joins=true", the topology also includes {@link Joins}.
+ * With "application.server", the instance serves {@link Queries} at that address.
  *
  * <p>SIGTERM closes the application. The exit code is 0 after a clean close, 1 if closing timed out, and 2 if a stream
  * thread failed.
@@ -44,7 +45,7 @@ public final class WordCount {
     private WordCount() {}
 
     /** Runs until SIGTERM, or until a stream thread fails. */
-    public static void main(String[] args) {
+    public static void main(String[] args) throws IOException {
         Properties config = new Properties();
         config.put(StreamsConfig.BOOTSTRAP_SERVERS_CONFIG, args[0]);
         config.put(StreamsConfig.PROCESSING_GUARANTEE_CONFIG, StreamsConfig.AT_LEAST_ONCE);
@@ -66,7 +67,15 @@ public final class WordCount {
             }
         }
         String windowDays = (String) config.remove("window.days");
-        KafkaStreams streams = new KafkaStreams(topology(args[1], args[2], changelog, windowDays), config);
+        StreamsBuilder builder = new StreamsBuilder();
+        countWords(builder, args[1], args[2], changelog, windowDays);
+        if (Boolean.parseBoolean((String) config.remove("joins"))) {
+            Joins.addTo(builder);
+        }
+        KafkaStreams streams = new KafkaStreams(builder.build(), config);
+        if (config.get(StreamsConfig.APPLICATION_SERVER_CONFIG) instanceof String address) {
+            Queries.serve(streams, address);
+        }
         AtomicBoolean failed = new AtomicBoolean();
         streams.setUncaughtExceptionHandler(e -> {
             e.printStackTrace();
@@ -87,8 +96,8 @@ public final class WordCount {
         streams.start();
     }
 
-    private static Topology topology(String lines, String counts, Map<String, String> changelog, String windowDays) {
-        StreamsBuilder builder = new StreamsBuilder();
+    private static void countWords(
+            StreamsBuilder builder, String lines, String counts, Map<String, String> changelog, String windowDays) {
         KGroupedStream<String, String> words = builder.stream(lines, Consumed.with(Serdes.ByteArray(), Serdes.String()))
                 .flatMapValues(line -> Arrays.asList(line.split(" ")))
                 .groupBy((key, word) -> word, Grouped.with("words", Serdes.String(), Serdes.String()));
@@ -103,6 +112,5 @@ public final class WordCount {
                     .toStream((window, count) -> window.key());
         }
         updates.to(counts, Produced.with(Serdes.String(), Serdes.Long()));
-        return builder.build();
     }
 }

@@ -1,2 +1,2 @@
-/** A small Kafka Streams application, a word count, that the Go package compat/streams starts, stops and kills. */
+/** Small Kafka Streams applications that the tests and benchmarks start, stop and kill. */
 package io.felixlog.compat.streams;
