@@ -51,7 +51,9 @@ var kinds = []kind{
 	{"groups", groups.Run, "-n 3", inPackage("groups")},
 	{"neighbours", neighbours.Run, "-n 1", inPackage("neighbours", "./compat/exhaustion")},
 	{"streams", kafkastreams.Run, "-n 2", inPackage("kafkastreams")},
+	// Two consecutive seeds select both group protocols.
 	{"streams-eos", kafkastreams.Run, "-n 2", inPackage("kafkastreams")},
+	{"streams-eos+1", withLaterSeed(kafkastreams.Run, 1), "-n 2", inPackage("kafkastreams")},
 	{"flink", kafkastreams.Run, "-n 2", inPackage("kafkastreams")},
 	{"connect", kafkaconnect.Run, "-n 2", inPackage("kafkaconnect")},
 	{"connect-eos", kafkaconnect.Run, "-n 2", inPackage("kafkaconnect")},

@@ -53,6 +53,8 @@ func main() {
 			"by default, the seed selects a third of those of cluster and upgrade")
 	flag.StringVar(&o.Previous, "previous", "",
 		"upgrade, maintenance: felix binary to start from, with felixctl beside it; by default the previous release")
+	flag.StringVar(&o.Protocol, "protocol", "",
+		"streams, streams-eos: the group protocol, classic or streams; by default the seed selects it")
 	flag.BoolVar(&o.Release, "release", false, "record the run as part of the release check, which sets this flag")
 	flag.Parse()
 	if o.Workloads == "all" {

@@ -26,6 +26,9 @@ type Options struct {
 	Workloads string // regular expression that selects workloads by name
 	Previous  string // server binary that an upgrade starts from
 
+	// Protocol is the group.protocol of the Kafka Streams campaigns. If it is empty, the seed selects one.
+	Protocol string
+
 	// Options of the fuzz campaign.
 	Parallel    int           // workers per target; 0 uses all cores
 	TargetTotal int           // skip targets with this many minutes in the ledger; 0 skips none

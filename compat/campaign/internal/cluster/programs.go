@@ -37,7 +37,11 @@ var programKinds = []programKind{
 	{"share", func(e *execution) program { return &verifiableProgram{execution: e, protocol: shareProtocol} }},
 	{"copier", func(e *execution) program { return &copierProgram{execution: e} }},
 	{"compaction", func(e *execution) program { return &compactionProgram{execution: e} }},
-	{"streams", func(e *execution) program { return &smokeProgram{execution: e} }},
+	{"streams-classic", func(e *execution) program { return &smokeProgram{execution: e, protocol: "classic"} }},
+	{"streams-exactly-once", func(e *execution) program { return &smokeProgram{execution: e, protocol: "streams"} }},
+	{"streams-at-least-once", func(e *execution) program {
+		return &smokeProgram{execution: e, protocol: "streams", atLeastOnce: true}
+	}},
 }
 
 // programScenario runs one program after the other.

@@ -25,16 +25,19 @@ var smokeTopics = strings.Fields(
 	"data echo fk max min min-raw min-suppressed dif sum sws-raw sws-suppressed cnt avg wcnt tagg",
 )
 
-// smokeProgram runs StreamsSmokeTest twice: as an application with exactly-once processing, and as the driver that
-// writes its input and verifies its aggregates, joins and windows.
+// smokeProgram runs StreamsSmokeTest twice: as an application, and as the driver that writes its input and verifies
+// its aggregates, joins and windows.
 type smokeProgram struct {
 	*execution
+	protocol            string // the application's group.protocol
+	atLeastOnce         bool   // instead of exactly once
 	application, driver *jvm
 
 	// These are set from the output.
-	running, succeeded bool
-	produced           int
-	reports            int64 // the application prints one for each 100 records of a task
+	running, succeeded    bool
+	delivered, duplicated bool // all records have reached the topic echo; some more than once
+	produced              int
+	reports               int64 // the application prints one for each 100 records of a task
 }
 
 func (p *smokeProgram) start(ctx context.Context, d *deployment) error {
@@ -43,10 +46,14 @@ func (p *smokeProgram) start(ctx context.Context, d *deployment) error {
 			return err
 		}
 	}
+	guarantee := "exactly_once_v2"
+	if p.atLeastOnce {
+		guarantee = "at_least_once"
+	}
 	// The state stores are in the run's private tmpfs, because they close slowly on a busy disk.
 	config, err := p.writeProperties("bootstrap.servers="+p.brokers(), "application.id="+p.id, "state.dir=/run/"+p.id,
-		"processing.guarantee=exactly_once_v2", "replication.factor=3", "num.stream.threads=2",
-		"commit.interval.ms=1000", "session.timeout.ms=10000")
+		"processing.guarantee="+guarantee, "group.protocol="+p.protocol, "replication.factor=3",
+		"num.stream.threads=2", "commit.interval.ms=1000", "session.timeout.ms=10000")
 	if err != nil {
 		return err
 	}
@@ -78,6 +85,13 @@ func (p *smokeProgram) parseDriver(line string) {
 		_, _ = fmt.Sscan(line, new(string), &p.produced) // the count follows a timestamp
 	case line == "SUCCESS":
 		p.succeeded = true
+	case line == "ALL-RECORDS-DELIVERED":
+		p.delivered = true
+	case line == "PROCESSED-MORE-THAN-GENERATED" && p.atLeastOnce:
+		p.duplicated = true
+	case line == "FAILURE" && p.duplicated && p.delivered:
+		// Duplicates make the aggregates wrong, so only a lost record is a violation.
+		p.succeeded = true
 	case line == "FAILURE", line == "FAILED", strings.HasSuffix(line, "-THAN-GENERATED"):
 		p.violations.Failf("the driver printed %s", line)
 	}
@@ -107,6 +121,9 @@ func (p *smokeProgram) finish(ctx context.Context) (string, error) {
 	}
 	if err := p.awaitOutput(ctx, "the application to close", 2*time.Minute, p.application.exited); err != nil {
 		return "", err
+	}
+	if p.duplicated {
+		return fmt.Sprint(p.produced, " records delivered, with duplicates"), p.cleanUp(ctx)
 	}
 	return fmt.Sprint(p.produced, " records verified"), p.cleanUp(ctx)
 }

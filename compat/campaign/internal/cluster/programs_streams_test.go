@@ -1,6 +1,9 @@
 package cluster
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestSmokeDriverSuccessDoesNotExcuseDuplicates(t *testing.T) {
 	p := &smokeProgram{execution: &execution{}}
@@ -12,5 +15,21 @@ func TestSmokeDriverSuccessDoesNotExcuseDuplicates(t *testing.T) {
 	p.parseDriver("PROCESSED-MORE-THAN-GENERATED")
 	if len(p.check()) != 1 {
 		t.Errorf("violations: %q, want one", p.check())
+	}
+}
+
+func TestAtLeastOnceSmokeTestAllowsDuplicatesButNoLoss(t *testing.T) {
+	for output, passes := range map[string]bool{
+		"PROCESSED-MORE-THAN-GENERATED ALL-RECORDS-DELIVERED FAILURE": true,
+		"PROCESSED-MORE-THAN-GENERATED FAILURE":                       false,
+		"ALL-RECORDS-DELIVERED FAILURE":                               false,
+	} {
+		p := &smokeProgram{execution: &execution{}, atLeastOnce: true}
+		for line := range strings.FieldsSeq(output) {
+			p.parseDriver(line)
+		}
+		if p.succeeded != passes || (len(p.check()) == 0) != passes {
+			t.Errorf("%s: succeeded %v, violations %q", output, p.succeeded, p.check())
+		}
 	}
 }

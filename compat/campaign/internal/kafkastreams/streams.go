@@ -1,6 +1,7 @@
 package kafkastreams
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,17 +46,23 @@ func (t totals) String() string {
 
 // runner holds the state of one run of the campaign.
 type runner struct {
-	o      campaign.Options
-	mode   streams.Mode
-	dir    string
-	server harness.Server
-	job    *streams.Job
-	apps   [2]*streams.App // the second instance runs only during one kind of fault
-	totals totals
+	o        campaign.Options
+	mode     streams.Mode
+	protocol string // the group.protocol of Kafka Streams
+	dir      string
+	server   harness.Server
+	job      *streams.Job
+	apps     [2]*streams.App // the second instance runs only during one kind of fault
+	totals   totals
 	// Totals of the finished jobs.
 	words, duplicates int64
 	problems          []string
 }
+
+const classic = "classic"
+
+// protocols are the values of group.protocol. The second one is KIP-1071.
+var protocols = []string{classic, "streams"}
 
 // modes maps the kinds of campaign to their applications.
 var modes = map[string]streams.Mode{
@@ -65,6 +72,13 @@ var modes = map[string]streams.Mode{
 // Run injects o.Rounds faults into the application of o.Kind and its server. An interrupted run cannot be resumed.
 func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 	s := &runner{o: o, mode: modes[o.Kind], dir: filepath.Join(o.Out, fmt.Sprintf("%s-%d", o.Kind, o.Seed))}
+	s.protocol = cmp.Or(o.Protocol, protocols[o.Seed%uint64(len(protocols))])
+	if !slices.Contains(protocols, s.protocol) {
+		return campaign.Result{}, fmt.Errorf("-protocol must be one of %q", protocols)
+	}
+	if s.mode == streams.Flink {
+		s.protocol = classic
+	}
 	err := s.start(ctx)
 	for round := 1; err == nil && round <= o.Rounds; round++ {
 		err = s.round(ctx, round)
@@ -73,7 +87,7 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 		}
 	}
 	err = errors.Join(err, s.finish())
-	v := campaign.Result{Summary: s.totals.String(), Violations: s.problems}
+	v := campaign.Result{Summary: fmt.Sprintf("%s protocol, %v", s.protocol, s.totals), Violations: s.problems}
 	if errors.Is(err, campaign.ErrViolated) {
 		err = nil
 	}
@@ -101,6 +115,11 @@ func (s *runner) newJob(ctx context.Context, random *rand.Rand) error {
 	if err != nil {
 		return err
 	}
+	if s.protocol != classic { // the server sets the session timeout
+		if err := s.job.SetGroupConfig(ctx, "streams.session.timeout.ms", "6000"); err != nil {
+			return err
+		}
+	}
 	static := random.IntN(2) == 0
 	// A longer commit interval leaves more uncommitted work at a kill or close.
 	interval := []int{200, 1000, 3000}[random.IntN(3)]
@@ -112,6 +131,8 @@ func (s *runner) newJob(ctx context.Context, random *rand.Rand) error {
 		}
 		if s.mode == streams.Flink {
 			settings = append(settings, "transaction.naming="+[]string{"INCREMENTING", "POOLING"}[s.totals.jobs%2])
+		} else {
+			settings = append(settings, "group.protocol="+s.protocol)
 		}
 		if static {
 			settings = append(settings, fmt.Sprintf("group.instance.id=app-%d", i+1))
