@@ -94,6 +94,7 @@ var optionalBenchmarks = []benchmark{
 	{"replication", (*bench).replication, false},
 	{"storage", (*bench).storage, false},
 	{"tiered", (*bench).tiered, false},
+	{"streams", (*bench).streamsGroups, false},
 }
 
 // flags returns the command-line flags, which set the options of b.
