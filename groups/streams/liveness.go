@@ -26,7 +26,7 @@ const (
 const Disconnected = "it closed its connection, and did not reconnect"
 
 var errPredecessor = errcode.New(errcode.CoordinatorLoading,
-	"the member with this instance id has just disconnected, and is replaced unless it returns")
+	"the member with this instance id is disconnected, and is replaced unless it returns")
 
 // interval returns the time until a member's next heartbeat.
 func (g *Group) interval(env *Env, l *layout) time.Duration {
@@ -55,6 +55,9 @@ func (g *Group) Disconnect(env *Env, id string, connection uint64) {
 // checkReplaceable returns an error unless another process may take over from a static member that has not left.
 func (m *Member) checkReplaceable(now time.Time) error {
 	switch {
+	case m.connection == 0:
+		// It has sent this coordinator no heartbeat. It may have died, so its next heartbeat or its session decides.
+		return errPredecessor
 	case m.lostAt.IsZero():
 		return roster.ErrUnreleased
 	case now.Before(m.lostAt):
