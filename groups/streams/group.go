@@ -53,6 +53,7 @@ type Group struct {
 	endpoints *endpointTable // a cache
 	creation  creation
 	delayEnd  time.Time // of the initial delay
+	awaited   *Member   // see awaitPredecessors
 	quickEnd  time.Time // until when members send quick heartbeats
 
 	rebalance      roster.Event // the latest since TakeRebalance
@@ -191,6 +192,7 @@ func (g *Group) stopped() bool {
 func (g *Group) remove(now time.Time, m *Member, reason string) {
 	g.releaseAll(m)
 	g.members.Remove(m)
+	g.stopAwaiting(m)
 	g.advanceEpoch(now, m.Event(reason))
 	if g.members.Len() == 0 {
 		g.layout, g.tasks, g.active, g.seats = nil, 0, map[Task]bool{}, map[seat]*Member{}
@@ -223,7 +225,7 @@ func (g *Group) refresh(env *Env, l *layout) {
 		g.advanceEpoch(env.Now, roster.Event{Reason: standbysChanged})
 	}
 	g.TopicsHash, g.Standbys, g.Ready = l.hash, int32(env.Standbys), l.ready()
-	if g.Epoch == g.AssignmentEpoch || env.Now.Before(g.delayEnd) {
+	if g.Epoch == g.AssignmentEpoch || env.Now.Before(g.delayEnd) || g.awaited != nil {
 		return
 	}
 	g.AssignmentEpoch = g.Epoch

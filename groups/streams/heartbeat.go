@@ -115,6 +115,7 @@ func (g *Group) Heartbeat(env *Env, r *Heartbeat) (Response, error) {
 	}
 	g.tasks = tasks
 	m = g.put(env, m, &p)
+	g.stopAwaiting(m)
 	if r.Epoch == roster.JoinEpoch {
 		g.releaseRevoked(m)
 		m.reported = 0 // a client reports again after it has joined
@@ -250,6 +251,7 @@ func (g *Group) put(env *Env, m *Member, p *Profile) *Member {
 		if g.members.Len() == 0 {
 			g.delayEnd = env.Now.Add(env.InitialDelay)
 		}
+		g.awaitPredecessors(p.ProcessID)
 		m = &Member{Acquired: map[Task]int32{}}
 		g.advanceEpoch(env.Now, p.Event(roster.MemberJoined))
 	case m.Client == p.Client && m.ProcessID == p.ProcessID && m.RebalanceTimeout == p.RebalanceTimeout &&

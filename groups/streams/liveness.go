@@ -52,6 +52,28 @@ func (g *Group) Disconnect(env *Env, id string, connection uint64) {
 	}
 }
 
+// awaitPredecessors postpones the next assignment if a new member's process has disconnected members, until the last
+// of them is removed or returns. The process has probably restarted. An assignment that counted both its old and its
+// new members would give the new ones tasks of other processes, and each side would then restore the other's state.
+func (g *Group) awaitPredecessors(process string) {
+	if g.awaited != nil { // a process that keeps crashing must not extend the wait
+		return
+	}
+	for m := range g.members.All() {
+		expiresSoon := m.InstanceID == "" && !m.lostAt.IsZero()
+		if expiresSoon && m.ProcessID == process && (g.awaited == nil || m.lostAt.After(g.awaited.lostAt)) {
+			g.awaited = m
+		}
+	}
+}
+
+// stopAwaiting is called when m sends a heartbeat or is removed.
+func (g *Group) stopAwaiting(m *Member) {
+	if g.awaited == m {
+		g.awaited = nil
+	}
+}
+
 // checkReplaceable returns an error unless another process may take over from a static member that has not left.
 func (m *Member) checkReplaceable(now time.Time) error {
 	switch {

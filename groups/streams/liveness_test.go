@@ -33,3 +33,43 @@ func TestSuccessorRetriesUntilNewCoordinatorKnowsTheStaticMembersFate(t *testing
 	s.want(errcode.UnreleasedInstanceID, static("a2", "one"))
 	s.want(errcode.OK, static("b2", "two"))
 }
+
+func TestRestartedProcessGetsTheTasksOfItsDeadMembers(t *testing.T) {
+	s, a, b := newScript(t, 4), newThread("a"), newThread("b")
+	s.start(b, a) // the older member is the one that keeps its tasks when a third joins
+	ofA, ofB := partitionsOf(a.owned.Active), partitionsOf(b.owned.Active)
+	s.g.Disconnect(&s.Env, b.ID, 1)
+	s.wait(time.Second)
+	restarted := newThread("b2")
+	for range 3 {
+		s.want(errcode.OK, restarted)
+		s.want(errcode.OK, a)
+	}
+	s.wantTasks(a, ofA, nil)
+	s.wantStatuses(a) // a status would suspend its processing
+
+	s.wait(2 * time.Second)
+	s.threads = []*thread{a}
+	s.start(restarted)
+	s.wantTasks(a, ofA, nil)
+	s.wantTasks(restarted, ofB, nil)
+}
+
+func TestNewMemberWaitsOnlyForDisconnectedMembersOfItsProcess(t *testing.T) {
+	s, a := newScript(t, 6), newThread("a")
+	s.start(a)
+	assigns := func(m *thread) bool {
+		s.want(errcode.OK, m)
+		return s.g.AssignmentEpoch == s.g.Epoch
+	}
+	if !assigns(newThread("a2")) {
+		t.Error("a second thread waits for a connected member")
+	}
+	s.g.Disconnect(&s.Env, a.ID, 1)
+	if !assigns(newThread("b")) {
+		t.Error("another process waits")
+	}
+	if assigns(newThread("a3")) || !assigns(a) {
+		t.Error("a third thread does not wait exactly until the disconnected member returns")
+	}
+}
