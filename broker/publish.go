@@ -314,7 +314,8 @@ func (p *Publication) finish(err error) {
 	p.Batch.Release()
 	p.Batch = nil
 	m := p.Shard.b.metrics
-	if p.failedForSchema(err) {
+	// A schedule retries every few seconds, which would hide the reasons of other writers. It reports its own problem.
+	if p.failedForSchema(err) && p.Caller.Source != SourceSchedule {
 		p.Shard.b.schemas.countRejection(p.Shard.Topic(), p.schemaErr)
 	}
 	if err != nil {

@@ -49,7 +49,7 @@ func (q *Queue) access(permission string) access {
 func (c *Client) requestAccess(s Stream, m wire.Message) access {
 	a := c.streamAccess(permissionSubscribe, s)
 	switch m := m.(type) {
-	case *wire.PublishIf, *wire.Commit, *wire.ScheduleSet, *wire.ScheduleDelete:
+	case *wire.PublishIf, *wire.Commit, *wire.ScheduleSet, *wire.ScheduleDelete, *wire.ScheduleControl:
 		a.permission = permissionPublish
 	case wire.GroupRequest:
 		a.permission, a.group = queuePermission(m), m.Scope().Group
@@ -61,7 +61,7 @@ func queuePermission(m wire.GroupRequest) string {
 	switch m.(type) {
 	case *wire.GroupPoll, *wire.GroupAck, *wire.GroupNack, *wire.GroupExtend, *wire.GroupDeadLetter,
 		*wire.GroupAckBatch, *wire.GroupDeadLetters, *wire.GroupDescribe, *wire.GroupCancel, *wire.GroupCancelRecord,
-		*wire.GroupJobs, *wire.GroupJob, unbatchedAck:
+		*wire.GroupJobs, *wire.GroupJob, *wire.GroupSearch, unbatchedAck:
 		return permissionConsume
 	}
 	return permissionManageGroup

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"time"
+	"unicode/utf8"
 
 	"github.com/felixlog/felix/felixproto/wire"
 )
@@ -31,7 +32,7 @@ const (
 // JobFailure is the latest error that was reported for a job. Its strings come from another client, and may contain
 // control characters.
 type JobFailure struct {
-	// Error has at most 1,024 bytes.
+	// Error has at most 1,024 bytes: the start and the end of a longer text.
 	Error string
 	// Worker is the consumer's name, or else its address. It is empty if it is unknown.
 	Worker  string
@@ -57,12 +58,25 @@ type JobInfo struct {
 	Due time.Time
 	// Worker holds a claimed job. It is empty if an earlier leader of the shard delivered the job.
 	Worker string
-	// Reason is the DeadLetter.Reason of a dead job.
-	Reason string
+	// Reason, FailedAt and Copied are the Reason, Time and Copied of a dead job's DeadLetter.
+	Reason   string
+	FailedAt time.Time
+	Copied   bool
+	// Undecided means that the server cannot apply JobsOptions.Filter to the job. A part that the filter names has a
+	// schema ID, is not JSON, or was deleted.
+	Undecided bool
 	// LastFailure is nil unless an error was reported.
 	LastFailure *JobFailure
 	// Record is nil if the job is finished, or if its record was deleted or cannot be decoded.
 	Record *Event
+}
+
+// DeadLetter returns a dead job as Queue.DeadLetters lists it.
+func (j *JobInfo) DeadLetter() DeadLetter {
+	return DeadLetter{
+		Shard: j.Shard, Offset: j.Offset, Reason: j.Reason, Attempts: j.Attempts, Time: j.FailedAt, Copied: j.Copied,
+		LastFailure: j.LastFailure,
+	}
 }
 
 // Job returns the state of the job at an offset. It requires the permission to consume the queue, and does not create
@@ -82,6 +96,9 @@ func (q *Queue) Job(ctx context.Context, shard uint32, offset int64) (JobInfo, e
 type JobsOptions struct {
 	// State selects only the jobs in one state, which must not be StateFinished. Default: all unfinished jobs.
 	State JobState
+	// Filter selects only the jobs that meet a condition, such as key = "c17" or error contains "timeout", and those
+	// that are JobInfo.Undecided. Without State, it also examines the dead letters. See docs/reference/filters.md.
+	Filter string
 	// From is the lowest offset to list.
 	From int64
 	// Limit is the page size, up to 1,000. Default: 100.
@@ -95,10 +112,17 @@ func (q *Queue) Jobs(ctx context.Context, shard uint32, o JobsOptions) (jobs []J
 	if o.Limit <= 0 {
 		o.Limit = defaultLimit
 	}
-	return q.inspect(ctx, &wire.GroupJobs{
+	list := wire.GroupJobs{
 		GroupScope: q.scope(shard), State: string(o.State), From: uint64(max(o.From, 0)),
 		Limit: uint32(min(o.Limit, math.MaxInt32)),
-	})
+	}
+	switch {
+	case o.Filter == "":
+		return q.inspect(ctx, &list)
+	case !utf8.ValidString(o.Filter):
+		return nil, NoOffset, errNotUTF8("a filter")
+	}
+	return q.inspect(ctx, &wire.GroupSearch{GroupJobs: list, Filter: o.Filter})
 }
 
 func (q *Queue) inspect(ctx context.Context, m wire.GroupRequest) (jobs []JobInfo, next int64, _ error) {
@@ -110,7 +134,10 @@ func (q *Queue) inspect(ctx context.Context, m wire.GroupRequest) (jobs []JobInf
 	for _, j := range a.Jobs {
 		info := JobInfo{
 			Shard: m.Scope().Shard, Offset: clampInt64(j.Offset), State: JobState(j.State), Attempts: int(j.Attempts),
-			Worker: j.Worker, Reason: j.Reason, LastFailure: newJobFailure(j.Failure),
+			Worker: j.Worker, Reason: j.Reason, LastFailure: newJobFailure(j.Failure), Copied: j.Copied, Undecided: j.Undecided,
+		}
+		if j.FailedMillis != 0 {
+			info.FailedAt = time.UnixMilli(clampInt64(j.FailedMillis))
 		}
 		if j.DueMillis != 0 {
 			info.Due = time.UnixMilli(clampInt64(j.DueMillis))

@@ -25,12 +25,15 @@ const (
 	maxScheduleCalls = 128
 )
 
-// Schedule writes a record, called a tick, to shard 0 of a durable stream: once at At, at the interval Every, or
+// Schedule writes a record, called a tick, to a durable stream: once at At, at the interval Every, or
 // whenever Cron matches. A tick is written at least once, and a repeat has the same key and due time; see Job.Tick.
 type Schedule struct {
-	// Name identifies the schedule within its stream, and is the key of its ticks. It has 1 to 255 bytes of UTF-8,
-	// without control characters.
+	// Name identifies the schedule within its stream. It has 1 to 255 bytes of UTF-8, without control characters.
 	Name string
+	// Key is the key of the ticks, and chooses their shard. It has up to 255 bytes of UTF-8. Default: Name. If it
+	// differs from Name, the ticks have that in the header "felix-schedule". A schedule that was created before metadata
+	// version 4 has no Key until it is given one, and writes to shard 0.
+	Key string
 	// At is the time of a single tick, which may be up to a day ago. With Every, it is the time from which the interval
 	// counts. It is rounded up to a millisecond.
 	At time.Time
@@ -50,11 +53,18 @@ type Schedule struct {
 // ScheduleInfo is a schedule with its progress. Its strings come from other clients, and may need escaping.
 type ScheduleInfo struct {
 	Schedule
-	// Next is the due time of the next tick. It is zero once a single tick is written.
+	Stream Stream
+	// Shard receives the ticks.
+	Shard uint32
+	// Paused is set by PauseSchedule.
+	Paused bool
+	// Next is the due time of the next tick. It is zero once a single tick is written, and can be past during a pause.
 	Next time.Time
+	// Upcoming has up to three times from Next on. It is empty in a list, and during a pause.
+	Upcoming []time.Time
 	// Last is the due time of the latest tick, or zero.
 	Last time.Time
-	// LastOffset is the offset of that tick in shard 0. It is NoOffset if the current timing has had no tick.
+	// LastOffset is the offset of that tick. It is NoOffset if the current timing has had no tick in Shard.
 	LastOffset int64
 	// Skipped counts the times that got no tick of their own, as during an outage.
 	Skipped int64
@@ -66,6 +76,7 @@ type ScheduleInfo struct {
 
 // SetSchedule creates or replaces a schedule, and returns once that is committed. No tick of the previous definition
 // follows. If the timing is unchanged, so is the next tick, so a program can set its schedules each time it starts.
+// That does not end a pause.
 //
 // It requires the permission to publish, and the schedule pauses if the caller loses that. It is safe for concurrent
 // use, and concurrent calls share commits. It retries until ctx is done or Config.RequestTimeout has passed.
@@ -83,8 +94,10 @@ func (c *Client) SetSchedule(ctx context.Context, s Stream, schedule Schedule) (
 		return ScheduleInfo{}, err
 	case len(page.Schedules) != 1:
 		return ScheduleInfo{}, fmt.Errorf("%w: the response has %d schedules", ErrProtocol, len(page.Schedules))
+	case schedule.Key != "" && page.Schedules[0].Key != schedule.Key:
+		return ScheduleInfo{}, fmt.Errorf("%w: the server has set the schedule without its key: upgrade it", ErrUnsupported)
 	}
-	return newScheduleInfo(&page.Schedules[0]), nil
+	return newScheduleInfo(s, &page.Schedules[0]), nil
 }
 
 // Schedule returns one schedule, or ErrNoSchedule. It requires the permission to subscribe.
@@ -99,7 +112,7 @@ func (c *Client) Schedule(ctx context.Context, s Stream, name string) (ScheduleI
 	case len(page.Schedules) == 0:
 		return ScheduleInfo{}, ErrNoSchedule
 	}
-	return newScheduleInfo(&page.Schedules[0]), nil
+	return newScheduleInfo(s, &page.Schedules[0]), nil
 }
 
 // SchedulesOptions configures Client.Schedules.
@@ -124,7 +137,7 @@ func (c *Client) Schedules(ctx context.Context, s Stream, o SchedulesOptions) (_
 	}
 	list := make([]ScheduleInfo, len(page.Schedules))
 	for i := range list {
-		list[i] = newScheduleInfo(&page.Schedules[i])
+		list[i] = newScheduleInfo(s, &page.Schedules[i])
 	}
 	return list, page.Next, nil
 }
@@ -145,7 +158,7 @@ func (c *Client) DeleteSchedule(ctx context.Context, s Stream, name string) (exi
 }
 
 // Tick returns the due time of a job that a schedule has written, from its header "felix-tick". ok is false if it has
-// no such time. The key is the schedule's name, and the two together identify a tick.
+// no such time. That time and the schedule's name identify a tick; see Schedule.Key.
 func (j Job) Tick() (due time.Time, ok bool) { return tickTime(j.Headers) }
 
 // Tick is like Job.Tick.
@@ -173,7 +186,7 @@ func (s *Schedule) encode() (wire.Schedule, error) {
 	invalid := func(message string) (wire.Schedule, error) {
 		return wire.Schedule{}, &Error{Code: CodeInvalidRequest, Class: ClassFatal, Message: message}
 	}
-	out := wire.Schedule{Name: s.Name, Cron: s.Cron, TimeZone: s.TimeZone, Value: s.Value, Headers: s.Headers}
+	out := wire.Schedule{Name: s.Name, Key: s.Key, Cron: s.Cron, TimeZone: s.TimeZone, Value: s.Value, Headers: s.Headers}
 	size := len(s.Value)
 	for _, h := range s.Headers {
 		if !utf8.ValidString(h.Key) {
@@ -184,6 +197,8 @@ func (s *Schedule) encode() (wire.Schedule, error) {
 	switch {
 	case !utf8.ValidString(s.Name):
 		return out, errScheduleName
+	case !utf8.ValidString(s.Key):
+		return out, errNotUTF8("the key of a schedule")
 	case size > maxScheduleRecordBytes:
 		return out, fmt.Errorf("%w: the value and headers of a schedule have %d bytes, but the limit is %d",
 			ErrTooLarge, size, maxScheduleRecordBytes)
@@ -201,11 +216,14 @@ func (s *Schedule) encode() (wire.Schedule, error) {
 	return out, nil
 }
 
-func newScheduleInfo(s *wire.ScheduleInfo) ScheduleInfo {
+func newScheduleInfo(stream Stream, s *wire.ScheduleInfo) ScheduleInfo {
 	info := ScheduleInfo{
 		Name: s.Name, Every: time.Duration(s.EveryMillis.Value) * time.Millisecond, Cron: s.Cron, TimeZone: s.TimeZone,
 		Value: s.Value, Headers: s.Headers, LastOffset: optionalOffset(s.LastOffset), Skipped: clampInt64(s.Skipped),
-		Author: s.Author, Problem: s.Problem,
+		Author: s.Author, Problem: s.Problem, Key: s.Key, Stream: stream.withDefaults(), Shard: s.Shard, Paused: s.Paused,
+	}
+	for _, ms := range s.UpcomingMillis {
+		info.Upcoming = append(info.Upcoming, time.UnixMilli(clampInt64(ms)))
 	}
 	if s.AtMillis.Set {
 		info.At = time.UnixMilli(s.AtMillis.Value)
@@ -220,14 +238,16 @@ func newScheduleInfo(s *wire.ScheduleInfo) ScheduleInfo {
 }
 
 // scheduleRequest fills in the scope of m, and sends it to the leader of shard 0. It retries even if the outcome is
-// unknown, because a repeated change has no further effect.
+// unknown, because a repeated change has no further effect. A run has one.
 func scheduleRequest[A wire.Message](ctx context.Context, c *Client, s Stream, m wire.ScheduleRequest) (a A, _ error) {
 	s = s.withDefaults()
 	*m.Scope() = wire.ScheduleScope{StreamScope: c.scope(s), RequestID: c.requestID()}
 	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
 	access, uncertain := c.requestAccess(s, m), false
-	err := c.retry(ctx, true, func() (err error) {
+	control, isControl := m.(*wire.ScheduleControl)
+	isRun := isControl && control.Action == actionRun
+	err := c.retry(ctx, !isRun, func() (err error) {
 		// As a request that is not idempotent, a change fails with ErrOutcomeUnknown if its response is lost.
 		a, err = expect[A](c.requestOnce(ctx, s, 0, access.permission != permissionPublish, m))
 		uncertain = uncertain || errors.Is(err, ErrOutcomeUnknown)

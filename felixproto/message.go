@@ -68,6 +68,11 @@ func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 			return st.rejectUnsupported(&wire.Unsupported{RequestType: wire.TypeOf(m), RequestID: wire.RequestID(payload)})
 		}
 		st.handleScheduleRequest(ctx, m)
+	case *wire.ScheduleTopics:
+		if st.c.s.opts.Queues == nil {
+			return st.rejectUnsupported(&wire.Unsupported{RequestType: wire.TypeOf(m), RequestID: wire.RequestID(payload)})
+		}
+		st.handleScheduleTopics(ctx, m)
 	case *wire.ShardInspect:
 		st.respond(st.sess.handleShardInspect(m))
 	case *wire.SubscriptionsList:

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
@@ -107,11 +108,60 @@ func inspectJobs(
 			Worker: j.Worker, Failure: jobFailure(j.Failure),
 		}
 		if j.State == service.JobDead {
-			out.Reason = j.Reason.String()
+			out.Reason, out.FailedMillis, out.Copied = j.Reason.String(), uint64(j.FailedMs), j.Copied
 		}
 		if j.Record != nil {
 			out.Payload, out.TimestampMicros = j.Record.Payload, j.Record.TimestampMicros
 		}
 	}
 	return response, err
+}
+
+func (st *stream) searchJobs(
+	ctx context.Context, q service.Queue, m *wire.GroupSearch, memory *budget.Reservation,
+) (wire.Message, error) {
+	call := service.ListCall{
+		Kind: service.ListJobs, State: service.JobState(m.State), From: clampOffset(m.From), Filter: m.Filter,
+		Limit: int(min(cmp.Or(m.Limit, maxLettersPerPage), maxLettersPerPage)),
+	}
+	page, err := q.Search(ctx, call, func(bytes int) error {
+		st.c.s.frameMemory.Release(memory)
+		return st.reserveResponseMemory(memory, (1+memoryPerPayloadByte)*int64(bytes)+memoryPerLetter*int64(call.Limit))
+	})
+	if err != nil {
+		return nil, err
+	}
+	response := &wire.GroupJobList{RequestID: m.RequestID, Jobs: make([]wire.JobInfo, len(page.Jobs))}
+	if page.Next != ids.NoOffset {
+		response.Next = wire.Some(uint64(page.Next))
+	}
+	for i, j := range page.Jobs {
+		out := &response.Jobs[i]
+		*out = wire.JobInfo{
+			Offset: uint64(j.Offset), State: string(j.State), Attempts: j.Attempts, DueMillis: uint64(j.DueMs),
+			Worker: j.Worker, Failure: jobFailure(j.Failure), Undecided: j.Undecided,
+		}
+		if j.State == service.JobDead {
+			out.Reason, out.FailedMillis, out.Copied = j.Reason, uint64(j.FailedMs), j.Copied
+		}
+		if j.Record != nil {
+			out.Payload, out.TimestampMicros = st.jobPayload(j.Record), delivery.TimestampMicros(j.Record.TimestampMs)
+		}
+	}
+	return response, nil
+}
+
+// jobPayload returns r as a wire.JobInfo has it, or nil if the protocol cannot carry it.
+func (st *stream) jobPayload(r *service.JobRecord) []byte {
+	record := wire.Record{Key: r.Key, Value: r.Value}
+	for _, h := range r.Headers {
+		record.Headers = append(record.Headers, wire.RecordHeader{Key: string(h.Key), Value: h.Value})
+	}
+	switch {
+	case len(r.Value) > MaxRecordBytes || record.Size() > wire.MaxRecordBytes:
+		return nil
+	case st.features.Has(wire.FeatureRecords):
+		return record.Encode()
+	}
+	return append([]byte{}, r.Value...)
 }

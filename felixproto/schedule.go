@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
@@ -22,11 +23,11 @@ const memoryPerSchedule = 2 << 10
 
 var errZeroInterval = invalidRequest(fmt.Sprintf("every_ms must be at least %d (one second)", schedule.MinEveryMs))
 
-// handleScheduleRequest responds to a request about schedules. Each of them is safe to repeat.
+// handleScheduleRequest responds to a request about schedules. All but a run are safe to repeat.
 func (st *stream) handleScheduleRequest(ctx context.Context, m wire.ScheduleRequest) {
 	action, changes := broker.StreamSubscribe, false
 	switch m.(type) {
-	case *wire.ScheduleSet, *wire.ScheduleDelete:
+	case *wire.ScheduleSet, *wire.ScheduleDelete, *wire.ScheduleControl:
 		action, changes = broker.StreamPublish, true
 	}
 	topic, shard, err := st.sess.openShard(action, &m.Scope().StreamScope, 0)
@@ -86,6 +87,8 @@ func (sess *session) runScheduleRequest(
 		}
 	case *wire.ScheduleList:
 		list, page.Next, err = schedules.List(ctx, t, m.From, schedulePageSize(m))
+	case *wire.ScheduleControl:
+		return sess.controlSchedule(ctx, t, m)
 	case *wire.ScheduleDelete:
 		existed, err := schedules.Delete(ctx, t, m.Name)
 		if existed && err == nil {
@@ -104,7 +107,7 @@ func (sess *session) setSchedule(ctx context.Context, t *metadata.Topic, m *wire
 	if m.EveryMillis == wire.Some(int64(0)) { // the service would take it for a missing field, and tick once
 		return schedule.Info{}, errZeroInterval
 	}
-	d := &schedule.Definition{Name: m.Name, Value: m.Value, Timing: schedule.Timing{
+	d := &schedule.Definition{Name: m.Name, Key: m.Key, Value: m.Value, Timing: schedule.Timing{
 		HasAt: m.AtMillis.Set, AtMs: m.AtMillis.Value, EveryMs: m.EveryMillis.Value, Cron: m.Cron, TimeZone: m.TimeZone,
 	}}
 	// One header too many is enough for the service to reject the request.
@@ -122,6 +125,40 @@ func (sess *session) setSchedule(ctx context.Context, t *metadata.Topic, m *wire
 	return info, err
 }
 
+func (sess *session) controlSchedule(
+	ctx context.Context, t *metadata.Topic, m *wire.ScheduleControl,
+) (wire.Message, error) {
+	opts := &sess.c.s.opts
+	out, err := opts.Queues.Schedules().Control(ctx, t, m.Name, schedule.Action(m.Action), sess.identity.Principal)
+	if errors.Is(err, schedule.ErrNotFound) {
+		return &wire.ScheduleControlled{RequestID: m.RequestID}, nil
+	}
+	if err == nil || errcode.Of(err) == errcode.Unacknowledged {
+		opts.Audit.PossiblyChanged(sess.actor(), "schedule_"+m.Action, "schedule:"+t.FullName()+"/"+m.Name)
+	}
+	return &wire.ScheduleControlled{
+		Existed: true, TickMillis: uint64(out.TickMs), Shard: uint32(out.Partition), Offset: uint64(out.Offset),
+		RequestID: m.RequestID,
+	}, err
+}
+
+func (st *stream) handleScheduleTopics(ctx context.Context, m *wire.ScheduleTopics) {
+	st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {
+		if err := st.reserveResponseMemory(memory, schedule.MaxListed*memoryPerSchedule); err != nil {
+			return nil, err
+		}
+		caller := st.sess.caller
+		topics, next := st.c.s.opts.Queues.ScheduledTopics(ctx, caller.Tenant, m.From, func(t *metadata.Topic) bool {
+			return caller.Allowed(broker.StreamSubscribe, t.Namespace, t.Name)
+		})
+		page := &wire.ScheduleTopicPage{Next: next, RequestID: m.RequestID}
+		for _, t := range topics {
+			page.Streams = append(page.Streams, wire.ScheduledStream{Namespace: t.Namespace, Stream: t.Name})
+		}
+		return page, nil
+	})
+}
+
 func (sess *session) auditSchedule(t *metadata.Topic, m wire.ScheduleRequest, name string) {
 	sess.c.s.opts.Audit.PossiblyChanged(sess.actor(), wire.TypeOf(m), "schedule:"+t.FullName()+"/"+name)
 }
@@ -129,11 +166,14 @@ func (sess *session) auditSchedule(t *metadata.Topic, m wire.ScheduleRequest, na
 func scheduleInfo(info *schedule.Info) wire.ScheduleInfo {
 	d, timing := &info.Definition, &info.Definition.Timing
 	out := wire.ScheduleInfo{
-		Name: d.Name, Cron: timing.Cron, TimeZone: timing.TimeZone, Value: d.Value,
+		Name: d.Name, Key: d.Key, Cron: timing.Cron, TimeZone: timing.TimeZone, Value: d.Value,
 		AtMillis:    wire.Opt[int64]{Value: timing.AtMs, Set: timing.HasAt},
 		EveryMillis: wire.Opt[int64]{Value: timing.EveryMs, Set: timing.EveryMs != 0},
 		NextMillis:  uint64(info.NextMs), LastMillis: uint64(info.LastMs), Skipped: uint64(info.Skipped),
-		Author: info.Author, Problem: info.Problem,
+		Author: info.Author, Problem: info.Problem, Shard: uint32(info.Partition), Paused: info.Paused,
+	}
+	for _, ms := range info.UpcomingMs {
+		out.UpcomingMillis = append(out.UpcomingMillis, uint64(ms))
 	}
 	if info.LastOffset != ids.NoOffset {
 		out.LastOffset = wire.Some(uint64(info.LastOffset))

@@ -3,6 +3,7 @@ package httpproto
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -28,7 +29,8 @@ func (c *call) listQueue(name string, list service.ListCall, format jobFormat) (
 	limit, limitErr := c.number("limit", 1, service.MaxListedJobs, defaultReadRecords)
 	first, from, startErr := parseListingStart(cmp.Or(c.query.Get("from"), "0:0"))
 	form := encoding(c.query.Get("encoding"))
-	if err := cmp.Or(limitErr, startErr, form.validate()); err != nil {
+	filter, filterErr := service.ParseFilter(c.query.Get("filter"))
+	if err := cmp.Or(limitErr, startErr, form.validate(), filterErr); err != nil {
 		return response{}, err
 	}
 	q, err := c.openQueue(auth.WatchQueue, form)
@@ -40,20 +42,27 @@ func (c *call) listQueue(name string, list service.ListCall, format jobFormat) (
 		return response{}, err
 	}
 	list.From, list.Limit = from, int(limit)
+	if filter != nil {
+		list.Filter = c.query.Get("filter")
+	}
 	page, partition, err := q.List(partition, list)
 	if err != nil {
 		return response{}, err
 	}
-	objects, err := c.encodePage(form, page.Jobs, format)
+	jobs, undecoded, rest := c.decideJobs(filter, form, page.Jobs)
+	objects, err := c.encodePage(form, jobs, format)
 	if err != nil {
 		return response{}, err
 	}
-	if rest := page.Jobs[len(objects):]; len(rest) > 0 {
+	if rest = slices.Concat(jobs[len(objects):], rest); len(rest) > 0 {
 		partition, page.Next = rest[0].Partition, rest[0].Offset
 	}
 	next := "null"
 	if int(partition) < len(q.topic.Partitions) {
 		next = fmt.Sprintf(`"%d:%d"`, partition, page.Next)
+	}
+	if filter != nil {
+		next += fmt.Sprintf(`,"undecoded":%d`, undecoded)
 	}
 	return c.recordsResponse(name, objects, `"next":%s`, next), nil
 }

@@ -245,6 +245,7 @@ paths:
       parameters:
         - $ref: "#/components/parameters/topic"
         - $ref: "#/components/parameters/queue"
+        - {name: filter, in: query, schema: {type: string, maxLength: 2048}, description: 'A condition on key, id, value, header or error, such as key = "c17".'}
         - {name: from, in: query, schema: {type: string, pattern: "^[0-9]+:[0-9]+$"}, description: "PARTITION:OFFSET, as in next."}
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
         - {name: encoding, in: query, schema: {$ref: "#/components/schemas/Encoding"}}
@@ -258,6 +259,7 @@ paths:
                 required: [dead_letters, next]
                 properties:
                   dead_letters: {type: array, items: {$ref: "#/components/schemas/DeadLetter"}}
+                  undecoded: {type: integer, description: "With filter, the jobs that this page has passed without being able to decode them."}
                   next: {type: string, nullable: true, description: "The from of the next request, or null after the last page."}
         default: {$ref: "#/components/responses/Error"}
 
@@ -268,7 +270,8 @@ paths:
       parameters:
         - $ref: "#/components/parameters/topic"
         - $ref: "#/components/parameters/queue"
-        - {name: state, in: query, schema: {type: string, enum: [ready, waiting, blocked, claimed, dead]}, description: The default is all but dead.}
+        - {name: state, in: query, schema: {type: string, enum: [ready, waiting, blocked, claimed, dead]}, description: "The default is all but dead, or all with filter."}
+        - {name: filter, in: query, schema: {type: string, maxLength: 2048}, description: 'A condition on key, id, value, header or error, such as key = "c17".'}
         - {name: from, in: query, schema: {type: string, pattern: "^[0-9]+:[0-9]+$"}, description: "PARTITION:OFFSET, as in next."}
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
         - {name: encoding, in: query, schema: {$ref: "#/components/schemas/Encoding"}}
@@ -282,6 +285,7 @@ paths:
                 required: [jobs, next]
                 properties:
                   jobs: {type: array, items: {$ref: "#/components/schemas/JobStatus"}}
+                  undecoded: {type: integer, description: "With filter, the jobs that this page has passed without being able to decode them."}
                   next: {type: string, nullable: true, description: "The from of the next request, or null after the last page."}
         default: {$ref: "#/components/responses/Error"}
 
@@ -455,9 +459,9 @@ paths:
         default: {$ref: "#/components/responses/Error"}
     put:
       operationId: put_schedule
-      summary: Create or replace a schedule. If its timing is unchanged, so is its next tick.
+      summary: Create or replace a schedule. If its timing is unchanged, so is its next tick. A pause continues.
       description: >-
-        Each tick writes the value and the headers to partition 0, with the name as its key, and its due time in Unix
+        Each tick writes the value and the headers to the partition of its key, with its due time in Unix
         milliseconds in the header felix-tick. Set at, every_ms, both, or cron. The value and the headers have at most 16 KiB.
       parameters:
         - name: schema
@@ -473,6 +477,7 @@ paths:
               type: object
               additionalProperties: false
               properties:
+                key: {type: string, minLength: 1, maxLength: 255, description: The default is the name.}
                 at: {type: string, format: date-time, description: "The only tick, at most a day ago; or the time from which every_ms counts."}
                 every_ms: {type: integer, format: int64, minimum: 1000, maximum: 3153600000000}
                 cron: {type: string, maxLength: 512, description: "Minute, hour, day of month, month and day of week."}
@@ -498,6 +503,73 @@ paths:
                 required: [deleted]
                 properties:
                   deleted: {type: boolean, description: False if there was no such schedule.}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}/schedules/{name}/pause:
+    post:
+      operationId: pause_schedule
+      summary: Stop the ticks until the schedule is resumed. No tick follows the response.
+      parameters:
+        - $ref: "#/components/parameters/topic"
+        - {name: name, in: path, required: true, schema: {type: string, minLength: 1, maxLength: 255}, example: nightly}
+      responses:
+        "200": {$ref: "#/components/responses/Paused"}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}/schedules/{name}/resume:
+    post:
+      operationId: resume_schedule
+      summary: Continue at the next time. Missed times are skipped, but a single tick is written at once.
+      parameters:
+        - $ref: "#/components/parameters/topic"
+        - {name: name, in: path, required: true, schema: {type: string, minLength: 1, maxLength: 255}, example: nightly}
+      responses:
+        "200": {$ref: "#/components/responses/Paused"}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}/schedules/{name}/run:
+    post:
+      operationId: run_schedule
+      summary: Write an additional tick now, even during a pause. Each request writes one.
+      parameters:
+        - $ref: "#/components/parameters/topic"
+        - {name: name, in: path, required: true, schema: {type: string, minLength: 1, maxLength: 255}, example: nightly}
+      responses:
+        "200":
+          description: The tick.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [tick, partition, offset]
+                properties:
+                  tick: {type: string, format: date-time, description: The time in its header felix-tick.}
+                  partition: {type: integer}
+                  offset: {type: integer, format: int64}
+        default: {$ref: "#/components/responses/Error"}
+
+  /schedules:
+    get:
+      operationId: list_all_schedules
+      summary: List the schedules of all topics that the client may read, by topic and name.
+      parameters:
+        - {name: from, in: query, schema: {type: string}, description: "TOPIC/NAME, as in next."}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
+      responses:
+        "200":
+          description: One page, which may be empty even if it is not the last.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [schedules, next, unavailable]
+                properties:
+                  schedules: {type: array, items: {$ref: "#/components/schemas/Schedule"}}
+                  next: {type: string, nullable: true, description: "The from of the next request, or null after the last page."}
+                  unavailable:
+                    type: array
+                    description: The topics of this page whose schedules could not be read.
+                    items: {type: object, required: [topic, message], properties: {topic: {type: string}, message: {type: string}}}
         default: {$ref: "#/components/responses/Error"}
 
   /caches/{cache}/keys/{key}:
@@ -692,6 +764,16 @@ components:
     Schedule:
       description: The schedule.
       content: {application/json: {schema: {$ref: "#/components/schemas/Schedule"}}}
+    Paused:
+      description: The state of the schedule.
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [paused, next_tick]
+            properties:
+              paused: {type: boolean}
+              next_tick: {type: string, format: date-time, nullable: true}
     Finished:
       description: At least one receipt was accepted. If none was, the status is that of the first failure.
       content:
@@ -772,9 +854,11 @@ components:
         error: {type: string, description: Replaces the contents of a record that is too large or cannot be decoded.}
     Schedule:
       type: object
-      required: [name, headers, next_tick, last_tick, skipped]
+      required: [name, headers, next_tick, last_tick, partition, paused, skipped]
       properties:
+        topic: {type: string, description: Only in the list of all topics.}
         name: {type: string}
+        key: {type: string, description: "Absent for a schedule from before metadata version 4, whose ticks go to partition 0."}
         at: {type: string, format: date-time}
         every_ms: {type: integer, format: int64}
         cron: {type: string}
@@ -784,8 +868,11 @@ components:
         headers: {$ref: "#/components/schemas/Record/properties/headers"}
         next_tick: {type: string, format: date-time, nullable: true, description: Null if the schedule is done. It then stays listed for a day.}
         last_tick: {type: string, format: date-time, nullable: true, description: When the latest tick was due.}
-        last_offset: {type: integer, format: int64, description: The offset of that tick in partition 0.}
-        skipped: {type: integer, format: int64, description: "The times that got no tick, because an earlier tick was late."}
+        last_offset: {type: integer, format: int64, description: The offset of that tick.}
+        upcoming: {type: array, items: {type: string, format: date-time}, description: "Up to three next ticks, except in a list or during a pause."}
+        partition: {type: integer, description: The partition of the ticks.}
+        paused: {type: boolean, description: "While this is true, next_tick can be in the past."}
+        skipped: {type: integer, format: int64, description: "The times that got no tick, because an earlier tick was late or the schedule was paused."}
         author: {type: string}
         problem: {type: string, description: "Why the schedule cannot write, and the remedy."}
     Job:

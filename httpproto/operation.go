@@ -38,6 +38,8 @@ const (
 
 	opFindIDs opKind = 25 // returns the outcomes of the IDs that are stored, and stores nothing
 	opRead    opKind = 26 // from metadata version 4 on
+
+	opControlSchedule opKind = 27 // likewise
 )
 
 func (k opKind) publishes() bool {
@@ -78,8 +80,9 @@ type operation struct {
 
 	// Schedule has only a name, except for an opPutSchedule. The node that authorizes that sets AuthorAccess; see
 	// schedule.Author.
-	Schedule     *schedule.Definition
-	AuthorAccess string
+	Schedule       *schedule.Definition
+	AuthorAccess   string
+	ScheduleAction schedule.Action // of an opControlSchedule
 }
 
 type result struct {
@@ -131,7 +134,7 @@ func (s *Server) authorize(client *auth.Identity, op *operation) error {
 	var action auth.Action
 	var allowed bool
 	switch op.Kind {
-	case opPublish, opAdmit, opPublishAdmitted, opFindIDs, opPutSchedule, opDeleteSchedule:
+	case opPublish, opAdmit, opPublishAdmitted, opFindIDs, opPutSchedule, opDeleteSchedule, opControlSchedule:
 		action, allowed = auth.StreamPublish, g.AllowedTopic(auth.KafkaWrite, op.Namespace, op.Name)
 	case opRead, opAwaitRecord, opOffsets, opGetSchedule, opListSchedules:
 		action, allowed = auth.StreamSubscribe, g.AllowedTopic(auth.KafkaRead, op.Namespace, op.Name)
@@ -272,7 +275,7 @@ func (s *Server) execute(ctx context.Context, req *request) (result, error) {
 		return result{Cache: res, NeedBytes: res.NeedBytes}, err
 	case opOffsets:
 		return offsetsOf(shard), nil
-	case opPutSchedule, opDeleteSchedule, opGetSchedule, opListSchedules:
+	case opPutSchedule, opDeleteSchedule, opGetSchedule, opListSchedules, opControlSchedule:
 		return s.onSchedules(ctx, req, t)
 	default:
 		return result{}, route.ErrMalformed

@@ -221,6 +221,7 @@ func (c *call) publish(op operation, t *metadata.Topic, records []*newRecord) er
 	if err := cmp.Or(c.reauthorize(&op), c.chargeQuota(metadata.ProducerByteRate, 0)); err != nil {
 		return err
 	}
+	c.addTraceContext(t, records)
 	keepsTimestamps := !t.Config.LogAppendTime
 	for i, r := range records {
 		r.index = i

@@ -133,7 +133,7 @@ type finishRequest struct {
 // finishJSON accepts an error text that a worker has cut within a character, because that must not fail its nack.
 var finishJSON = json.JoinOptions(strictJSON, jsontext.AllowInvalidUTF8(true))
 
-// errorText returns the start of the field error. Any other value than a string stands for its JSON text.
+// errorText returns the stored part of the field error. Any other value than a string stands for its JSON text.
 func (r *finishRequest) errorText() string {
 	text := []byte(r.Error)
 	switch r.Error.Kind() {

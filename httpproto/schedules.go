@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/felixlog/felix/broker"
@@ -18,6 +19,7 @@ import (
 
 // givenSchedule is the body of a request that sets a schedule.
 type givenSchedule struct {
+	Key        *string
 	At         *string
 	EveryMs    *int64 `json:"every_ms"`
 	Cron       string
@@ -30,6 +32,11 @@ type givenSchedule struct {
 
 func (g *givenSchedule) definition(name string) (*schedule.Definition, error) {
 	d := &schedule.Definition{Name: name, Timing: schedule.Timing{Cron: g.Cron, TimeZone: g.TimeZone}}
+	if g.Key != nil {
+		if d.Key = *g.Key; d.Key == "" {
+			return nil, invalidf("key must not be empty: omit it to use the schedule's name")
+		}
+	}
 	if g.At != nil {
 		at, err := time.Parse(time.RFC3339, *g.At)
 		if err != nil {
@@ -63,6 +70,9 @@ func putSchedule(c *call) (response, error) {
 		return response{}, err
 	}
 	d, err := given.definition(c.r.PathValue("name"))
+	if err == nil {
+		err = d.CheckVersion(c.s.opts.Broker.Image()) // an older leader could not decode the request
+	}
 	if err != nil {
 		return response{}, err
 	}
@@ -121,6 +131,36 @@ func deleteSchedule(c *call) (response, error) {
 	return jsonResponse(http.StatusOK, map[string]bool{"deleted": res.Existed}), nil
 }
 
+// controlSchedule returns the handler of an action.
+func controlSchedule(action schedule.Action) func(*call) (response, error) {
+	return func(c *call) (response, error) {
+		name := c.r.PathValue("name")
+		op := operation{Kind: opControlSchedule, Schedule: &schedule.Definition{Name: name}, ScheduleAction: action}
+		if _, err := c.openTopic(&op); err != nil {
+			return response{}, err
+		}
+		if err := action.Check(c.s.opts.Broker.Image()); err != nil { // an older leader could not decode the request
+			return response{}, err
+		}
+		res, err := c.run(0, op)
+		if len(res.Records) > 0 || err != nil && c.errorOf(err).HTTP == errcode.HTTPOutcomeUnknown {
+			c.auditSchedule("schedule_"+string(action), name)
+		}
+		if err != nil {
+			return response{}, err
+		}
+		return scheduleResponse(res)
+	}
+}
+
+func encodeControlled(action schedule.Action, out schedule.Controlled) []byte {
+	if action == schedule.Run {
+		return fmt.Appendf(appendTime([]byte("{"), "tick", out.TickMs), `"partition":%d,"offset":%d}`,
+			out.Partition, out.Offset)
+	}
+	return fmt.Appendf(appendTick([]byte("{"), "next_tick", out.TickMs), `"paused":%t}`, action == schedule.Pause)
+}
+
 func listSchedules(c *call) (response, error) {
 	limit, err := c.number("limit", 1, schedule.MaxListed, defaultReadRecords)
 	if err := cmp.Or(err, c.chargeQuota(metadata.ConsumerByteRate, 0), c.Reserve(schedule.MaxListedBytes)); err != nil {
@@ -140,7 +180,7 @@ func listSchedules(c *call) (response, error) {
 	return c.recordsResponse("schedules", res.Records, "%s", next), nil
 }
 
-// onSchedules runs an operation on the schedules of t. The result of an opGetSchedule is empty if there is none.
+// onSchedules runs an operation on the schedules of t. The result is empty if a named one does not exist.
 func (s *Server) onSchedules(ctx context.Context, req *request, t *metadata.Topic) (res result, err error) {
 	op, schedules := &req.Operation, s.opts.Queues.Schedules()
 	d, list := cmp.Or(op.Schedule, new(schedule.Definition)), make([]schedule.Info, 1)
@@ -153,6 +193,10 @@ func (s *Server) onSchedules(ctx context.Context, req *request, t *metadata.Topi
 		list[0], err = schedules.Get(ctx, t, d.Name)
 	case opListSchedules:
 		list, res.NextSchedule, err = schedules.List(ctx, t, d.Name, op.Limit)
+	case opControlSchedule:
+		var out schedule.Controlled
+		out, err = schedules.Control(ctx, t, d.Name, op.ScheduleAction, req.Principal)
+		list, res.Records = nil, [][]byte{encodeControlled(op.ScheduleAction, out)}
 	default:
 		res.Existed, err = schedules.Delete(ctx, t, d.Name)
 		return res, err
@@ -172,6 +216,9 @@ func (s *Server) onSchedules(ctx context.Context, req *request, t *metadata.Topi
 func encodeSchedule(info *schedule.Info) []byte {
 	d, timing := &info.Definition, &info.Definition.Timing
 	out := append(appendText([]byte("{"), "name", d.Name), ',')
+	if d.Key != "" {
+		out = append(appendText(out, "key", d.Key), ',')
+	}
 	if timing.HasAt {
 		out = appendTime(out, "at", timing.AtMs)
 	}
@@ -183,15 +230,15 @@ func encodeSchedule(info *schedule.Info) []byte {
 	}
 	out = append(autoEncoding.appendField(out, "value", d.Value), ',')
 	out = append(autoEncoding.appendHeaders(out, d.Headers), ',')
-	appendTick := func(name string, unixMs int64) {
-		if unixMs == 0 {
-			out = fmt.Appendf(out, `"%s":null,`, name)
-		} else {
-			out = appendTime(out, name, unixMs)
+	out = appendTick(appendTick(out, "next_tick", info.NextMs), "last_tick", info.LastMs)
+	if len(info.UpcomingMs) > 0 {
+		var times []string
+		for _, ms := range info.UpcomingMs {
+			times = append(times, formatTime(ms))
 		}
+		out = fmt.Appendf(out, `"upcoming":["%s"],`, strings.Join(times, `","`))
 	}
-	appendTick("next_tick", info.NextMs)
-	appendTick("last_tick", info.LastMs)
+	out = fmt.Appendf(out, `"partition":%d,"paused":%t,`, info.Partition, info.Paused)
 	if info.LastOffset != ids.NoOffset {
 		out = fmt.Appendf(out, `"last_offset":%d,`, info.LastOffset)
 	}
@@ -204,7 +251,17 @@ func encodeSchedule(info *schedule.Info) []byte {
 	return fmt.Appendf(out, `"skipped":%d}`, info.Skipped)
 }
 
+// appendTick is like appendTime, with null for 0.
+func appendTick(dst []byte, name string, unixMs int64) []byte {
+	if unixMs == 0 {
+		return fmt.Appendf(dst, `"%s":null,`, name)
+	}
+	return appendTime(dst, name, unixMs)
+}
+
+func formatTime(unixMs int64) string { return time.UnixMilli(unixMs).UTC().Format(time.RFC3339Nano) }
+
 // appendTime appends a field and a comma.
 func appendTime(dst []byte, name string, unixMs int64) []byte {
-	return fmt.Appendf(dst, `"%s":"%s",`, name, time.UnixMilli(unixMs).UTC().Format(time.RFC3339Nano))
+	return fmt.Appendf(dst, `"%s":"%s",`, name, formatTime(unixMs))
 }

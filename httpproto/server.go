@@ -32,6 +32,7 @@ import (
 	"github.com/felixlog/felix/internal/logsample"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/queue/schedule"
 	"github.com/felixlog/felix/queue/service"
 	"github.com/felixlog/felix/schemas/serde"
 )
@@ -150,10 +151,10 @@ func endpoints() []endpoint {
 		{http.MethodPost, group + "/cancel", "cancel", nil, cancelJob},
 		{
 			http.MethodGet, group + "/dead-letters", "list_dead_letters",
-			[]string{"from", "limit", "encoding"},
+			[]string{"filter", "from", "limit", "encoding"},
 			listDeadLetters,
 		},
-		{http.MethodGet, group + "/jobs", "list_jobs", []string{"state", "from", "limit", "encoding"}, listJobs},
+		{http.MethodGet, group + "/jobs", "list_jobs", []string{"state", "filter", "from", "limit", "encoding"}, listJobs},
 		{http.MethodGet, group + "/jobs/{partition}/{offset}", "describe_job", []string{"encoding"}, describeJob},
 		{http.MethodPost, group + "/redrive", "redrive", nil, changeDeadLetters(false, "group_redrive")},
 		{http.MethodPost, group + "/discard", "discard", nil, changeDeadLetters(true, "group_discard")},
@@ -166,6 +167,10 @@ func endpoints() []endpoint {
 		{http.MethodGet, topic + "/schedules/{name}", "get_schedule", nil, getSchedule},
 		{http.MethodPut, topic + "/schedules/{name}", "put_schedule", []string{"schema", "message"}, putSchedule},
 		{http.MethodDelete, topic + "/schedules/{name}", "delete_schedule", nil, deleteSchedule},
+		{http.MethodPost, topic + "/schedules/{name}/pause", "pause_schedule", nil, controlSchedule(schedule.Pause)},
+		{http.MethodPost, topic + "/schedules/{name}/resume", "resume_schedule", nil, controlSchedule(schedule.Resume)},
+		{http.MethodPost, topic + "/schedules/{name}/run", "run_schedule", nil, controlSchedule(schedule.Run)},
+		{http.MethodGet, "/schedules", "list_all_schedules", []string{"from", "limit"}, listAllSchedules},
 		{http.MethodGet, key, "get_key", nil, getKey},
 		{http.MethodPut, key, "put_key", []string{"ttl_ms"}, putKey},
 		{http.MethodDelete, key, "delete_key", nil, deleteKey},

@@ -161,6 +161,7 @@ func (q Queue) acknowledgeJob(j *job, a jobAck) {
 			g.finish(j)
 		}
 		q.s.metrics.acked.Inc()
+		g.activity.acked.Add(1)
 	case AckRelease:
 		g.failures.note(a, j.attempts, j.worker)
 		// A ready job's failure has been handled. A repeated nack must not delay it again.
@@ -170,6 +171,9 @@ func (q Queue) acknowledgeJob(j *job, a jobAck) {
 		}
 	case AckReject:
 		g.failures.note(a, j.attempts, j.worker)
+		if j.state != ready {
+			g.activity.failed.Add(1)
+		}
 		g.deadLetter(j, Rejected)
 	case AckRenew:
 		timeout := cmp.Or(a.duration, g.settings(q.Defaults).Visibility)
@@ -186,6 +190,7 @@ func (q Queue) acknowledgeWaiting(g *group, w waitingJob, a jobAck) {
 	case AckAccept:
 		g.removeWaiting(a.offset)
 		q.s.metrics.acked.Inc()
+		g.activity.acked.Add(1)
 	case AckRelease:
 		g.failures.note(a, w.attempts, "")
 	case AckReject:

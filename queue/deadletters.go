@@ -92,6 +92,7 @@ func (g *group) removeDead(offset ids.Offset) {
 func (g *group) addDeadLetter(offset ids.Offset, attempts uint32, reason Reason) {
 	g.putDeadLetter(DeadLetter{Offset: offset, UnixMs: g.m.s.nowMs(), Attempts: attempts, Reason: reason})
 	g.m.s.metrics.deadLettered.Inc()
+	g.activity.deadLettered.Add(1)
 	g.copier.noteDeadLetter()
 }
 

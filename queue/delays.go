@@ -68,7 +68,7 @@ func (s *Span) Withhold(r *recordbatch.Record) bool {
 func (s *Span) Full() bool {
 	w := &s.withheld
 	if w.listing != nil {
-		return w.listing.examinedBytes >= maxWithheldBytes
+		return w.listing.isFull()
 	}
 	return len(w.records) >= cmp.Or(w.maxRecords, maxWithheldRecords) || w.bytes >= maxWithheldBytes
 }

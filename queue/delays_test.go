@@ -42,7 +42,7 @@ func TestDelayedJobsArriveWhenDueAndBlockNoOthers(t *testing.T) {
 		h.wantPoll(upTo(9), "2/1")
 		h.equal(results(h.Ack(ctx, 0), h.DeadLetter(ctx, 0, 0, 0)), results(errNotDelivered, errNotDelivered))
 		h.ok(h.Nack(ctx, 2, 1, 6*time.Second))
-		h.equal(h.info(), Info{HighWatermark: 3, Lag: 3, Waiting: 3, OldestUnixMs: time.Now().UnixMilli()})
+		h.equal(h.info(), Info{HighWatermark: 3, Lag: 3, Waiting: 3})
 		h.restart()
 		h.wantAfter(4*time.Second, "1/1")
 		h.ok(h.Ack(ctx, 1))

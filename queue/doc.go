@@ -24,5 +24,5 @@
 // # Locking
 //
 // A poll acquires its group's read slot before the runtime's lock, and reads the stream with only the slot held.
-// suspectTable.mu, endedTable.mu and warningCache.mu are leaf locks.
+// suspectTable.mu, endedTable.mu, activities.mu and warningCache.mu are leaf locks.
 package queue

@@ -12,11 +12,11 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/sorted"
+	"github.com/felixlog/felix/queue/queuetypes"
 )
 
 const (
-	// maxFailureBytes is the length to which the text of a failure is cut.
-	maxFailureBytes = 1024
+	maxFailureBytes = queuetypes.MaxFailureBytes
 	// maxWorkerBytes is the length to which the name of a worker is cut. One byte stores that length.
 	maxWorkerBytes = 255
 
@@ -85,9 +85,6 @@ func (fs *failures) apply(offset ids.Offset, v []byte) error {
 	return nil
 }
 
-// CutFailure returns the part of an error text that is stored.
-func CutFailure(text string) string { return cutText(text, maxFailureBytes) }
-
 // cutText returns at most limit bytes of text as valid UTF-8. The result does not retain a longer text.
 func cutText(text string, limit int) string {
 	if len(text) <= limit && utf8.ValidString(text) {
@@ -104,7 +101,7 @@ func (fs *failures) note(a jobAck, attempt uint32, worker string) {
 	if a.failure == "" {
 		return
 	}
-	f := Failure{Text: CutFailure(a.failure), Attempt: attempt, UnixMs: fs.g.m.s.nowMs()}
+	f := Failure{Text: queuetypes.CutFailure(a.failure), Attempt: attempt, UnixMs: fs.g.m.s.nowMs()}
 	if a.attempt != 0 || a.nonce != 0 { // otherwise the sender is an operator, and the worker has reported nothing
 		f.Worker = cutText(worker, maxWorkerBytes)
 	}

@@ -125,20 +125,6 @@ func TestLoadDeletesAnErrorWhoseJobWasLost(t *testing.T) {
 	})
 }
 
-func TestErrorIsCutBetweenCharacters(t *testing.T) {
-	for text, want := range map[string]string{
-		"a\xffb":                            "a\uFFFDb",
-		strings.Repeat("x", 1024):           strings.Repeat("x", 1024),
-		strings.Repeat("x", 5000):           strings.Repeat("x", 1024),
-		"x" + strings.Repeat("😀", 300):      "x" + strings.Repeat("😀", 255),
-		strings.Repeat("\xffa", 1000) + "b": strings.Repeat("\uFFFDa", 256),
-	} {
-		if got := CutFailure(text); got != want {
-			t.Errorf("%.20q: got %d bytes ending in %q, want %d", text, len(got), got[max(len(got)-4, 0):], len(want))
-		}
-	}
-}
-
 func TestTextsTakeAQuarterOfTheAccountAndNeverFailANack(t *testing.T) {
 	const jobs, limit = 400, 1 << 20
 	text := strings.Repeat("x", 1024-failureBytes)

@@ -52,6 +52,9 @@ type group struct {
 	memory *budget.Budget
 	usedAt time.Time // of the latest poll or seek, or else of the load
 
+	activity *activity
+	firstDue [2]atomic.Pointer[firstDue] // caches the reads of readOldestDue
+
 	// Stored state.
 	next    ids.Offset      // the cursor: the first offset that was never delivered
 	epoch   ids.LeaderEpoch // of the stream when next was written
@@ -247,6 +250,7 @@ func (g *group) exhausted(j *job) bool { return j.counted() >= g.maxAttempts(j) 
 
 // fail releases j after a failed delivery. A delay of 0 selects the queue's backoff.
 func (g *group) fail(j *job, delay time.Duration) {
+	g.activity.failed.Add(1)
 	if delay == 0 {
 		delay = g.backoff(j, metadata.QueueSettings{})
 	}

@@ -3,6 +3,7 @@ package queue
 import (
 	"context"
 	"math"
+	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -14,6 +15,8 @@ const (
 	maxExaminedJobs = 8192
 	// maxSpanGap is the distance up to which listed jobs are read together, which decodes a shared batch only once.
 	maxSpanGap = 64
+	// A page of a search ends after searchTime, or after maxSearchedJobs of those that it looks up under the lock.
+	searchTime, maxSearchedJobs = 200 * time.Millisecond, 2048
 )
 
 // JobState is the state of a job in one queue. Its values are part of the protocols.
@@ -48,8 +51,13 @@ type JobInfo struct {
 	Attempts uint32 // deliveries since the latest redrive; 0 for a finished job
 	DueMs    int64  // the Unix time at which a waiting job becomes ready
 	Worker   string // of a claimed job; empty if an earlier leader delivered it
-	Reason   Reason // of a dead job
 	Failure  Failure
+	// These are as in the DeadLetter of a dead job.
+	Reason   Reason
+	FailedMs int64
+	Copied   bool
+	// Undecided is set in the result of a search if JobSearch.Match has failed, or could not be called.
+	Undecided bool
 	// Record is nil if it was deleted. A finished job has none either, because its queue may have started after it.
 	Record *Record
 }
@@ -69,6 +77,28 @@ func (q Queue) Jobs(
 	return q.list(ctx, reader, jobQuery{
 		from: max(from, 0), end: math.MaxInt64, limit: min(max(limit, 1), maxPollRecords),
 		selects: func(s JobState) bool { return s == state || state == "" && s != JobDead },
+	})
+}
+
+// JobSearch is the argument of Queue.FindJobs.
+type JobSearch struct {
+	State JobState // the empty state selects the unfinished jobs and the dead letters
+	From  ids.Offset
+	Limit int
+	// Match is called without a lock, with a job's record and the text of its failure. The record is nil for a dead letter
+	// that has none, and is valid only during the call.
+	Match func(r *recordbatch.Record, failure string) (bool, error)
+}
+
+// FindJobs is like Jobs, but returns only the jobs that match, or that are Undecided. Its memory does not depend on the
+// number of jobs.
+func (q Queue) FindJobs(ctx context.Context, s JobSearch, reader Reader) (jobs []JobInfo, next ids.Offset, _ error) {
+	if err := s.State.ValidateFilter(); err != nil {
+		return nil, 0, err
+	}
+	return q.list(ctx, reader, jobQuery{
+		from: max(s.From, 0), end: math.MaxInt64, limit: min(max(s.Limit, 1), maxPollRecords), match: s.Match,
+		selects: func(state JobState) bool { return state == s.State || s.State == "" },
 	})
 }
 
@@ -97,6 +127,7 @@ type jobQuery struct {
 	limit     int
 	single    bool // from must be readable
 	selects   func(JobState) bool
+	match     func(*recordbatch.Record, string) (bool, error) // nil unless this is a search
 }
 
 // listing is one page of a jobQuery. It is planned under the lock, and then completed with the records.
@@ -112,6 +143,24 @@ type listing struct {
 	next      ids.Offset // follows the planned offsets; NoOffset if no job does
 
 	examinedBytes int
+	startedAt     time.Time // when a search examined its first record
+}
+
+func (j *JobInfo) textBytes() int { return len(j.Worker) + len(j.Failure.Text) + len(j.Failure.Worker) }
+
+// isFull reports whether the page must end after the record that it has just passed over.
+func (l *listing) isFull() bool {
+	return l.examinedBytes >= maxWithheldBytes || l.match != nil && time.Since(l.startedAt) >= searchTime
+}
+
+// accepts applies the query's match to j, whose record r may be nil.
+func (l *listing) accepts(j *JobInfo, r *recordbatch.Record) bool {
+	if l.match == nil {
+		return true
+	}
+	matches, err := l.match(r, j.Failure.Text)
+	j.Undecided = err != nil
+	return matches || j.Undecided
 }
 
 func (q Queue) list(ctx context.Context, reader Reader, query jobQuery) ([]JobInfo, ids.Offset, error) {
@@ -127,7 +176,7 @@ func (q Queue) list(ctx context.Context, reader Reader, query jobQuery) ([]JobIn
 		}
 		// After some progress, the next page meets the error again.
 		if err == nil || spans[0].Next > spans[0].From {
-			jobs, next := l.complete(spans)
+			jobs, next := l.cutMatches(l.complete(spans))
 			return jobs, next, nil
 		}
 		// If records were deleted between the plan and the read, the next plan starts after them.
@@ -169,15 +218,22 @@ func (l *listing) plan(m *machine, name string) error {
 // planTracked selects the jobs below the cursor. If the page ends among them, it has no unread part.
 func (l *listing) planTracked(g *group) {
 	g.refreshSettings()
-	textBytes := 0
-	for i, offset := range g.offsetsWithState(offsetRange{l.from, min(l.end, max(g.next, l.start))}, maxExaminedJobs+1) {
-		if i == maxExaminedJobs || len(l.tracked) == l.limit || textBytes >= maxPageTextBytes {
+	textBytes, examined := 0, maxExaminedJobs
+	if l.match != nil {
+		examined = maxSearchedJobs
+	}
+	for i, offset := range g.offsetsWithState(offsetRange{l.from, min(l.end, max(g.next, l.start))}, examined+1) {
+		isFull := len(l.tracked) == l.limit || textBytes >= maxPageTextBytes
+		if l.match != nil {
+			isFull = false // it is not known yet which jobs are on the page; see cutMatches
+		}
+		if i == examined || isFull {
 			l.next, l.unread.end = offset, l.unread.from
 			return
 		}
 		if j := g.describeJob(offset, l.nowMs); j.State != JobFinished && l.selects(j.State) {
 			l.jobs[offset], l.tracked = j, append(l.tracked, offset)
-			textBytes += len(j.Worker) + len(j.Failure.Text) + len(j.Failure.Worker)
+			textBytes += j.textBytes()
 		}
 	}
 }
@@ -215,6 +271,7 @@ func (g *group) describeJob(offset ids.Offset, nowMs int64) JobInfo {
 		}
 	case dead: // this comes last, because a seek can give a dead letter a job again
 		info.State, info.Attempts, info.Reason = JobDead, letter.Attempts, letter.Reason
+		info.FailedMs, info.Copied = letter.UnixMs, letter.Copied
 	default:
 		info.State = JobFinished
 	}
@@ -245,29 +302,45 @@ func (l *listing) spans(maxDecodedBytes int) (spans []Span) {
 
 // withhold reports whether r is not on the page.
 func (l *listing) withhold(r *recordbatch.Record) bool {
+	if l.match != nil && l.startedAt.IsZero() {
+		l.startedAt = time.Now()
+	}
 	offset := ids.Offset(r.Offset)
+	j, listed := l.jobs[offset]
 	if offset >= l.unread.from {
 		var dueMs int64
 		if r.HeaderCount > 0 {
 			dueMs = r.DeliveryTime()
 		}
-		l.addUnread(offset, dueMs)
+		j, listed = l.describeUnread(offset, dueMs)
 	}
-	_, listed := l.jobs[offset]
-	if !listed {
-		l.examinedBytes += r.Size()
+	if listed && l.accepts(&j, r) {
+		l.jobs[offset] = j
+		return false
 	}
-	return !listed
+	delete(l.jobs, offset)
+	l.examinedBytes += r.Size()
+	return true
 }
 
-func (l *listing) addUnread(offset ids.Offset, dueMs int64) {
+// describeUnread returns the job at an offset that the cursor has not passed, and whether its state is selected.
+func (l *listing) describeUnread(offset ids.Offset, dueMs int64) (_ JobInfo, selected bool) {
 	j := JobInfo{Offset: offset, State: JobReady}
 	if dueMs != invalidTime && dueMs > l.nowMs {
 		j.State, j.DueMs = JobWaiting, dueMs
 	}
-	if l.selects(j.State) && !l.cancelled[offset] {
-		l.jobs[offset] = j
+	return j, l.selects(j.State) && !l.cancelled[offset]
+}
+
+// cutMatches applies the limits of a page to the result of a search. Those of a list are applied by its plan.
+func (l *listing) cutMatches(jobs []JobInfo, next ids.Offset) ([]JobInfo, ids.Offset) {
+	for i, textBytes := 0, 0; l.match != nil && i < len(jobs); i++ {
+		if i == l.limit || textBytes >= maxPageTextBytes {
+			return jobs[:i], jobs[i].Offset
+		}
+		textBytes += jobs[i].textBytes()
 	}
+	return jobs, next
 }
 
 // complete returns the jobs as far as spans have been read, and the start of the following page.
@@ -276,7 +349,7 @@ func (l *listing) complete(spans []Span) (jobs []JobInfo, next ids.Offset) {
 	// passTracked handles the planned jobs below end, whose records were not found. That finishes all but dead letters.
 	passTracked := func(end ids.Offset) {
 		for ; len(tracked) > 0 && tracked[0] < end; tracked = tracked[1:] {
-			if j := l.jobs[tracked[0]]; j.State == JobDead && j.Record == nil {
+			if j := l.jobs[tracked[0]]; j.State == JobDead && j.Record == nil && l.accepts(&j, nil) {
 				jobs = append(jobs, j)
 			}
 		}
@@ -285,10 +358,12 @@ func (l *listing) complete(spans []Span) (jobs []JobInfo, next ids.Offset) {
 		for i, r := range s.Records {
 			passTracked(r.Offset)
 			// A Reader reports the offsets of a batch that it cannot decode without calling withhold.
-			if _, seen := l.jobs[r.Offset]; !seen && r.Offset >= l.unread.from {
-				l.addUnread(r.Offset, 0)
+			j, listed := l.jobs[r.Offset]
+			if !listed && r.Offset >= l.unread.from {
+				j, listed = l.describeUnread(r.Offset, 0)
 			}
-			if j, listed := l.jobs[r.Offset]; listed {
+			if listed {
+				j.Undecided = j.Undecided || l.match != nil && r.Undeliverable
 				j.Record = &s.Records[i]
 				l.jobs[r.Offset], jobs = j, append(jobs, j)
 			}

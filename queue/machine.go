@@ -66,6 +66,7 @@ func (m *machine) addGroup(name string) *group {
 		readSlot: make(chan struct{}, 1), coverage: unknownCoverage(len(m.topic.Partitions)),
 	}
 	g.failures, g.copier, g.source, g.journal = newFailures(g), copier{g: g}, sourceCopy{g: g}, journal{g: g}
+	g.activity = m.s.activities.acquire(activityKey{m.shard.Topic, name})
 	g.memory.Charge(groupBytes)
 	m.groups[name] = g
 	return g
@@ -138,6 +139,7 @@ func (g *group) setUser(user string) {
 
 func (m *machine) removeGroup(g *group) {
 	delete(m.groups, g.name)
+	m.s.activities.release(activityKey{m.shard.Topic, g.name}, g.activity)
 	for _, j := range g.jobs {
 		// The table of suspects outlives the machine. A delivery that stayed in it would keep its consumer from
 		// getting any further suspect of this group.

@@ -288,7 +288,6 @@ func (g *group) longestVisibility() time.Duration {
 
 // addOrder adds the fields about blocked jobs to s.
 func (g *group) addOrder(s *status) {
-	s.oldest = min(s.oldest, g.keys.firstPending(0, false))
 	// The pending jobs of a queue whose order was turned off are unfinished, but no longer wait for their keys.
 	if !g.ordered() {
 		return

@@ -288,6 +288,7 @@ func (p *Poller) claimSpans(suspects *suspectDelivery) []Record {
 		}
 	}
 	s.metrics.delivered.Add(float64(len(records)))
+	g.activity.delivered.Add(int64(len(records)))
 	return records
 }
 

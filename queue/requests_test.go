@@ -53,7 +53,7 @@ func TestDeadLetters(t *testing.T) {
 		h.equal(results(h.deadOffsets(0, 100)), "[[0 1] <nil>]")
 		h.ok(h.Redrive(ctx, 0, h.reader), h.Discard(ctx, 1))
 		h.restart()
-		h.equal(h.info(), Info{Position: 3, HighWatermark: 3, Ready: 1, Lag: 1, OldestUnixMs: 1})
+		h.equal(h.info(), Info{Position: 3, HighWatermark: 3, Ready: 1, Lag: 1, OldestUnixMs: time.Now().UnixMilli()})
 		h.wantPoll(upTo(3), "0/1")
 		h.wantAfter(time.Second, "0/2")
 		h.ok(h.Nack(ctx, 0, 2, 0), h.Redrive(ctx, 0, h.reader), h.Ack(ctx, 0))

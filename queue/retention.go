@@ -93,7 +93,7 @@ func (m *machine) maintain(*projection.Tx) {
 	m.updateFloor()
 }
 
-// measureRetention sets RetentionPercent and limitedBySize. It requires OldestUnixMs, and must be called without the
+// measureRetention sets RetentionPercent and limitedBySize. It requires oldestMs, and must be called without the
 // lock.
 func (s *status) measureRetention() {
 	m := s.g.m
@@ -104,8 +104,8 @@ func (s *status) measureRetention() {
 	}
 	var age, size float64
 	// A negative limit means that there is none. A timestamp of 0 is unknown, and would make the job seem decades old.
-	if limit := t.Config.RetentionMs; limit >= 0 && s.OldestUnixMs != 0 {
-		age = float64(img.ShelfTime().AgeMs(s.OldestUnixMs, m.s.nowMs())) / float64(max(limit, 1))
+	if limit := t.Config.RetentionMs; limit >= 0 && s.oldestMs != 0 {
+		age = float64(img.ShelfTime().AgeMs(s.oldestMs, m.s.nowMs())) / float64(max(limit, 1))
 	}
 	if limit := t.Config.RetentionBytes; limit >= 0 {
 		size = float64(m.stream.Available(s.oldest, math.MaxInt)) / float64(max(limit, 1))

@@ -114,6 +114,7 @@ type Service struct {
 	schedules   *schedule.Service // may be nil
 
 	failureMemory failureMemory
+	activities    activities
 }
 
 // New returns a Service that is registered with Options.Host. It does no I/O and starts no goroutines.
@@ -136,6 +137,7 @@ func New(opts Options) *Service {
 	s := &Service{opts: opts, suspects: suspectTable{deliveries: map[suspectKey]*suspectDelivery{}}}
 	s.workerLocks.workers = map[workerKey]*workerLocks{}
 	s.failureMemory.bytes = map[budget.Owner]int64{}
+	s.activities.byQueue = map[activityKey]*activity{}
 	s.copies = make(chan *copyPass, maxQueuedCopies)
 	s.shards = projection.Register(opts.Host, projection.Options[*machine]{
 		Selects: func(_ *metadata.Topic, kind ids.LogKind) bool { return kind == ids.QueueLog },

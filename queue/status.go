@@ -21,6 +21,8 @@ type status struct {
 	Info
 	g             *group
 	oldest        ids.Offset
+	oldestMs      int64 // the timestamp of its record, or 0
+	due           dueCandidates
 	needed        ids.Offset // see group.firstNeeded
 	kept          keptRecords
 	keptLimit     int64 // see metadata.Topic.KeptJobBytes
@@ -37,9 +39,8 @@ func (g *group) status() status {
 		Position: g.position(), HighWatermark: b.HighWatermark, InFlight: g.inFlight(), DeadLetters: g.dead.Len(),
 		Lag: g.lag(), Removed: g.removed.count,
 	}}
-	for offset := range g.jobs {
-		s.oldest = min(s.oldest, offset)
-	}
+	s.due = g.dueCandidates(b.Start)
+	s.oldest = min(s.oldest, s.due.tracked)
 	for _, w := range g.waiting.from(0) {
 		if w.dueMs > nowMs {
 			s.Waiting++
@@ -56,6 +57,7 @@ func (g *group) status() status {
 // complete sets the fields that depend on the stream, and returns the Info.
 func (s *status) complete(ctx context.Context) Info {
 	if s.Lag > 0 {
+		s.readOldestDue(ctx)
 		s.readOldest(ctx)
 		s.measureRetention()
 	}
@@ -86,29 +88,29 @@ type offsetTime struct {
 	unixMs int64
 }
 
-// readOldest sets OldestUnixMs. It uses the batch's timestamp, and so need not decompress it.
+// readOldest sets oldestMs. It uses the batch's timestamp, and so need not decompress it.
 func (s *status) readOldest(ctx context.Context) {
 	const readBytes = 4 << 10 // enough to pass a few transaction markers
 	if known := s.g.oldest.Load(); known != nil && known.offset == s.oldest {
-		s.OldestUnixMs = known.unixMs
+		s.oldestMs = known.unixMs
 		return
 	}
 	const maxReads = 3
 	reader := s.g.m.stream.Term().Reader(replica.ReadOptions{NoWait: true})
-	for from, reads := s.oldest, 0; s.OldestUnixMs == 0 && reads < maxReads && ctx.Err() == nil; reads++ {
+	for from, reads := s.oldest, 0; s.oldestMs == 0 && reads < maxReads && ctx.Err() == nil; reads++ {
 		chunks, _, _ := reader.ReadCommitted(ctx, from, readBytes, true, nil) // after an error the time is unknown
 		for _, c := range chunks {
 			for h, _, rest, err := recordbatch.Next(c.Data); err == nil; h, _, rest, err = recordbatch.Next(rest) {
 				from = ids.Offset(h.NextOffset())
-				if s.OldestUnixMs == 0 && !h.IsControl() && h.RecordCount > 0 {
-					s.OldestUnixMs = max(h.MaxTimestamp, 0)
+				if s.oldestMs == 0 && !h.IsControl() && h.RecordCount > 0 {
+					s.oldestMs = max(h.MaxTimestamp, 0)
 				}
 			}
 			c.Ref.Release()
 		}
 	}
-	if s.OldestUnixMs != 0 {
-		s.g.oldest.Store(&offsetTime{s.oldest, s.OldestUnixMs})
+	if s.oldestMs != 0 {
+		s.g.oldest.Store(&offsetTime{s.oldest, s.oldestMs})
 	}
 }
 
@@ -123,8 +125,9 @@ const (
 type collector struct {
 	s *Service
 
-	gauges  map[*prometheus.Desc]func(*status) float64
-	omitted *prometheus.Desc
+	gauges   map[*prometheus.Desc]func(*status) float64
+	counters map[*prometheus.Desc]func(*activity) int64
+	omitted  *prometheus.Desc
 }
 
 func newCollector(s *Service) *collector {
@@ -158,10 +161,22 @@ func newCollector(s *Service) *collector {
 	gauge("felix_queue_kept_bytes", "Bytes of expired records that are kept because a queue has not finished their jobs.",
 		func(q *status) float64 { return float64(q.kept.bytes) })
 	gauge("felix_queue_oldest_job_age_seconds",
-		"Age of a queue's oldest unfinished record by its timestamp, or 0 if there is none.", func(q *status) float64 {
+		"Time since a queue's oldest unfinished job became due, or 0 if none is due.", func(q *status) float64 {
 			now := s.nowMs()
 			return float64(max(now-cmp.Or(q.OldestUnixMs, now), 0) / 1000)
 		})
+	c.counters = map[*prometheus.Desc]func(*activity) int64{}
+	counter := func(name, help string, value func(*activity) int64) {
+		c.counters[prometheus.NewDesc(name, help, []string{"tenant", "topic", "group"}, nil)] = value
+	}
+	counter("felix_queue_deliveries_total", "Jobs of a queue that were delivered, including retries.",
+		func(a *activity) int64 { return a.delivered.Load() })
+	counter("felix_queue_acks_total", "Jobs of a queue that were finished by an acknowledgement.",
+		func(a *activity) int64 { return a.acked.Load() })
+	counter("felix_queue_failures_total", "Attempts in a queue that ended with a nack, a rejection or an expired claim.",
+		func(a *activity) int64 { return a.failed.Load() })
+	counter("felix_queue_dead_lettered_total", "Jobs of a queue that became dead letters.",
+		func(a *activity) int64 { return a.deadLettered.Load() })
 	c.omitted = prometheus.NewDesc("felix_queue_metrics_omitted",
 		"Queues without metrics of their own. A node reports the 1,000 with the most lag and dead letters.", nil, nil)
 	return c
@@ -171,6 +186,9 @@ func newCollector(s *Service) *collector {
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- c.omitted
 	for desc := range c.gauges {
+		ch <- desc
+	}
+	for desc := range c.counters {
 		ch <- desc
 	}
 }
@@ -184,13 +202,17 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 		for desc, value := range c.gauges {
 			ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value(&q.status), q.labels[:]...)
 		}
+		for desc, value := range c.counters {
+			ch <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(value(q.activity)), q.labels[:]...)
+		}
 	}
 }
 
 // queueSample is the sum of a queue's shards on this node.
 type queueSample struct {
 	status
-	labels [3]string // tenant, topic and group
+	activity *activity
+	labels   [3]string // tenant, topic and group
 }
 
 // sample returns the loaded queues, starting with those that most need attention.
@@ -210,7 +232,7 @@ func (s *Service) sample(ctx context.Context) []*queueSample {
 		// A label that is not UTF-8 would fail the scrape.
 		labels := [3]string{g.m.topic.Tenant, g.m.topic.FullName(), strings.ToValidUTF8(g.name, "?")}
 		if queues[labels] == nil {
-			queues[labels] = &queueSample{labels: labels}
+			queues[labels] = &queueSample{activity: g.activity, labels: labels}
 		}
 		shards[i].complete(ctx)
 		queues[labels].add(&shards[i])

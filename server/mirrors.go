@@ -13,7 +13,6 @@ import (
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/mirror"
-	"github.com/felixlog/felix/queue/schedule"
 )
 
 // startMirrors starts this node's part of every mirror. A broker must have been started.
@@ -27,7 +26,7 @@ func (n *Node) startMirrors(ctx context.Context) {
 		},
 		Gate: n.services.mirrorGate, Groups: n.services.groups, Queues: n.queueLister().Remote,
 		LocalQueues: n.services.localQueues, Registry: n.mirrorRegistry,
-		Schedules: schedule.Remote{Client: n.queueLister().Client},
+		Schedules: n.remoteSchedules(),
 		FreeBytes: func(ctx context.Context) (int64, bool) { return n.clusterHealth().FreeBytes(ctx) },
 
 		DefaultReplicationFactor: n.seeder.DefaultReplicationFactor,

@@ -39,7 +39,7 @@ func expectOnlyTheReplacedUsersSchedulePaused(t *testing.T, node *servertest.Ser
 	testutil.Eventually(t, "the pause", func() bool {
 		return strings.Contains(via.Call("GET /topics/billing/schedules/replaced", "").Body, "user:replaced was deleted")
 	})
-	if got := via.Expect(200, "", "GET /topics/billing/schedules/stays", "").Body; strings.Contains(got, "paused") {
+	if got := via.Expect(200, "", "GET /topics/billing/schedules/stays", "").Body; strings.Contains(got, `"problem":"paused`) {
 		t.Errorf("got %s", got)
 	}
 }

@@ -15,9 +15,18 @@ import (
 
 func (n *Node) scheduleOptions() schedule.Options {
 	return schedule.Options{
-		Stream: n.scheduleStream, Image: n.broker.Image, CheckAuthor: n.auth.access.CheckScheduleAuthor,
+		Stream: n.scheduleStream, Leaders: n.remoteSchedules(), Place: placeTick,
+		Image: n.broker.Image, CheckAuthor: n.auth.access.CheckScheduleAuthor,
 		Memory: n.memory.Share(budget.Queues), Logger: n.rootLogger, Registerer: n.registry, Now: n.clock.Now,
 	}
+}
+
+func (n *Node) remoteSchedules() schedule.Remote {
+	return schedule.Remote{Client: n.queueLister().Client}
+}
+
+func placeTick(t *metadata.Topic, key []byte) int32 {
+	return broker.PlaceByKey(t, key).Partition(len(t.Partitions))
 }
 
 // queueWarnings describes the queues and the schedules that need attention.
@@ -31,8 +40,8 @@ type scheduleStream struct {
 	n *Node
 }
 
-func (n *Node) scheduleStream(t *metadata.Topic) (schedule.Stream, error) {
-	shard, err := n.broker.Shard(t, 0)
+func (n *Node) scheduleStream(t *metadata.Topic, partition int32) (schedule.Stream, error) {
+	shard, err := n.broker.Shard(t, partition)
 	if err != nil {
 		return nil, err
 	}
@@ -42,6 +51,16 @@ func (n *Node) scheduleStream(t *metadata.Topic) (schedule.Stream, error) {
 // HasStateLog implements schedule.Stream.
 func (s scheduleStream) HasStateLog() bool {
 	return s.n.broker.Files().HasLog(s.ID().WithKind(ids.QueueLog))
+}
+
+// OffsetSince implements schedule.Stream.
+func (s scheduleStream) OffsetSince(ctx context.Context, unixMs int64) (ids.Offset, error) {
+	end := s.Bounds().HighWatermark
+	found, ok, err := s.OffsetForTime(ctx, unixMs)
+	if !ok {
+		return end, err
+	}
+	return found.Offset, err
 }
 
 // CheckSchemas implements schedule.Stream.

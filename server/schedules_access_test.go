@@ -66,7 +66,7 @@ func (f *accessFixture) expectPaused(want []string) {
 	root := testhttp.Client{T: f.t, Addr: "root:" + userSecret + "@" + f.Addrs().HTTP}
 	for name := range scheduleAuthors {
 		got := root.Expect(200, "", "GET /topics/orders/schedules/"+name, "").Body
-		if strings.Contains(got, "paused") != slices.Contains(want, name) {
+		if strings.Contains(got, `"problem":"paused`) != slices.Contains(want, name) {
 			f.t.Errorf("got %s, want only %q paused", got, want)
 		}
 	}
@@ -147,4 +147,17 @@ func TestSchedulesOfAUserAreListedBeforeAndAfterItsDeletion(t *testing.T) {
 	expect()
 	f.admin("DELETE /users/app", nil)
 	expect()
+}
+
+func TestListOfAllSchedulesHasOnlyTheTopicsThatTheClientMayRead(t *testing.T) {
+	f := newAccessFixture(t)
+	root := testhttp.Client{T: t, Addr: "root:" + userSecret + "@" + f.Addrs().HTTP}
+	for _, topic := range []string{"orders", "public"} {
+		root.Expect(200, "", "PUT /topics/"+topic+"/schedules/s", `{"cron":"@yearly"}`)
+	}
+	f.addUser("default", "ann", "stream.subscribe:stream:default/default/public", "stream.publish:stream:default/default/orders")
+	ann := testhttp.Client{T: t, Addr: "ann:" + userSecret + "@" + f.Addrs().HTTP}
+	if got := ann.Expect(200, `"topic":"public"`, "GET /schedules", "").Body; strings.Contains(got, "orders") {
+		t.Errorf("got %s", got)
+	}
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
-	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/readahead"
 	"github.com/felixlog/felix/metadata"
@@ -27,7 +26,7 @@ func queueListRoute() route {
 	return route{
 		method: http.MethodGet, path: "/v1/tenants/{tenant}/queue-groups",
 		auth: authPathTenant, perm: noPermission,
-		summary: "List the queue groups of each stream that the caller may manage; any page may be short or empty",
+		summary: "List the queue groups that the caller may consume or manage, by stream; any page may be short or empty",
 		handle:  listTenantQueues,
 		query: append(paging, searchParameter,
 			parameter{name: "namespace", description: "Only streams in this namespace.", schema: object{"type": "string"}}),
@@ -41,7 +40,7 @@ func listTenantQueues(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	p, visible, err := c.tenantStreams("tenant-queue-groups")
+	p, visible, err := c.streamsWhere("tenant-queue-groups", c.mayFindQueues)
 	if err != nil {
 		return response{}, err
 	}
@@ -60,7 +59,7 @@ func listTenantQueues(c *call) (response, error) {
 		start      = time.Now()
 	)
 	for s := range readahead.Each(c.ctx, len(streams), queueStreamsAhead, read) { //nolint:errcheck // read never fails
-		if len(s.Groups) > 0 || s.Denied || s.Error != "" {
+		if len(s.Groups) > 0 || s.Error != "" {
 			items = append(items, s)
 		}
 		done, rows = done+1, rows+len(s.Groups)
@@ -75,13 +74,14 @@ func listTenantQueues(c *call) (response, error) {
 	return ok(out), nil
 }
 
+// mayFindQueues reports whether the caller may ask for the queues of a stream. Each queue is then checked by itself.
+func (c *call) mayFindQueues(namespace, name string) bool {
+	return c.identity.Grants.MayDescribeStream(c.params["tenant"], namespace, name)
+}
+
 // streamQueues returns the queues of a stream that the caller may see. It may be called concurrently.
 func (c *call) streamQueues(ctx context.Context, t *metadata.Topic) apitypes.StreamQueues {
 	s := apitypes.StreamQueues{Namespace: t.Namespace, Stream: t.Name, Shards: len(t.Partitions)}
-	if !c.identity.Grants.Allowed(auth.StreamManage, t.Tenant, t.Namespace, t.Name) {
-		s.Denied = true
-		return s
-	}
 	ctx, cancel := context.WithTimeout(ctx, queueStreamTimeout)
 	defer cancel()
 	read := func(ctx context.Context, shard int) ([]apitypes.QueueGroup, error) {

@@ -60,9 +60,6 @@ func TestTenantQueuesAreListedByStream(t *testing.T) {
 					for _, g := range s.Groups {
 						got = append(got, fmt.Sprint(g.Shard, g.Group))
 					}
-					if s.Denied {
-						got = append(got, "denied")
-					}
 					if strings.Contains(s.Error, "shard 1") {
 						got = append(got, "failed")
 					}
@@ -77,8 +74,13 @@ func TestTenantQueuesAreListedByStream(t *testing.T) {
 	expect("", all, "jobs 0a 0b 1a 1b mail 0a 0b 1a 1b offline failed")
 	expect("&search=MAI&namespace=ns", all, "mail 0a 0b 1a 1b")
 	expect("&namespace=other", all, "")
-	expect("", r.token(acme, "stream.manage:stream:acme/ns/jobs", "stream.subscribe:stream:acme/ns/mail"),
-		"jobs 0a 0b 1a 1b mail denied")
+	expect("", r.token(acme, "stream.manage:stream:acme/ns/jobs", "stream.publish:stream:acme/ns/mail"), "jobs 0a 0b 1a 1b")
+	expect("", r.token(acme, "group.consume:group:acme/ns/mail/b"), "mail 0b 1b")
+	const mail = nsPath + "/streams/mail/queue-groups"
+	if body := r.expect(http.StatusOK, http.MethodGet, mail, r.token(acme, "group.consume:group:acme/ns/mail/b"), "").text; !strings.Contains(body, `"b"`) || strings.Contains(body, `"a"`) {
+		t.Errorf("a worker of queue b sees %s", body)
+	}
+	r.expect(http.StatusForbidden, http.MethodGet, mail, r.token(acme, "group.consume:group:acme/ns/jobs/b"), "")
 	expect("&search=jobs", r.token(acme, manage, "group.manage:group:acme/ns/jobs/a"), "jobs 0a 1a")
 	r.putPolicy(auth.AllUsers, "deny kafka.describe", "kafka-group:acme/a")
 	r.putPolicy(auth.AllUsers, "deny kafka.describe", "kafka-topic:acme/ns.mail")

@@ -42,8 +42,9 @@ func queueRoutes() []route {
 		},
 		{
 			method: http.MethodGet, path: path,
-			auth: authPathTenant, perm: "stream.manage on the stream",
-			summary: "List the queue groups of each shard of a stream", handle: listQueueGroups,
+			auth: authPathTenant, perm: "any permission on the stream or on one of its queues",
+			summary: "List the queue groups that the caller may use, for each shard of a stream",
+			handle: listQueueGroups,
 			query:       paging,
 			responses:   map[int]any{http.StatusOK: apitypes.Page[apitypes.QueueGroup]{}},
 			extraErrors: []int{http.StatusNotFound, http.StatusServiceUnavailable},
@@ -77,9 +78,15 @@ func queueRoutes() []route {
 }
 
 func listQueueGroups(c *call) (response, error) {
-	t, err := c.stream(auth.KafkaDescribe)
-	if err != nil {
-		return response{}, err
+	namespace, name := c.params["namespace"], c.params["stream"]
+	if !c.mayFindQueues(namespace, name) {
+		if err := c.authorizeStream(auth.KafkaDescribe, namespace, name); err != nil {
+			return response{}, err
+		}
+	}
+	t := c.image.Topic(c.params["tenant"], namespace, name)
+	if !isUserStream(t) {
+		return response{}, streamNotFound(namespace, name)
 	}
 	key := func(g apitypes.QueueGroup) []string { return []string{strconv.Itoa(g.Shard), g.Group} }
 	read := func(shard ids.ShardID, after string, _ int) ([]apitypes.QueueGroup, error) {

@@ -143,6 +143,19 @@ type namedTopic struct {
 // tenantStreams parses the search and the page of a request. It returns the matching streams after the cursor that the
 // caller may see, in the order of their full names.
 func (c *call) tenantStreams(kind string) (page, iter.Seq[namedTopic], error) {
+	return c.streamsWhere(kind, func(namespace, name string) bool {
+		grants := c.identity.Grants
+		if grants.DeniedTopic(auth.KafkaDescribe, namespace, name) {
+			return false
+		}
+		return grants.Allowed(auth.StreamManage, c.params["tenant"], namespace, name) || c.mayUseStream(namespace, name)
+	})
+}
+
+// streamsWhere is like tenantStreams, with another rule for the streams that the caller may see.
+func (c *call) streamsWhere(
+	kind string, visible func(namespace, name string) bool,
+) (page, iter.Seq[namedTopic], error) {
 	search, err := c.query("search")
 	if err != nil {
 		return page{}, nil, err
@@ -153,7 +166,7 @@ func (c *call) tenantStreams(kind string) (page, iter.Seq[namedTopic], error) {
 	}
 	// The image is ordered by namespace, which would list every topic without a prefix under "default".
 	var found []namedTopic
-	tenant, grants, search := c.params["tenant"], c.identity.Grants, strings.ToLower(search)
+	tenant, search := c.params["tenant"], strings.ToLower(search)
 	c.image.TopicsOf(tenant, func(t *metadata.Topic) bool {
 		if name := t.FullName(); isUserStream(t) && strings.Contains(strings.ToLower(name), search) {
 			found = append(found, namedTopic{name, t})
@@ -162,11 +175,7 @@ func (c *call) tenantStreams(kind string) (page, iter.Seq[namedTopic], error) {
 	})
 	slices.SortFunc(found, func(a, b namedTopic) int { return strings.Compare(a.name, b.name) })
 	return p, filter(itemsAfter(found, p, func(n namedTopic) string { return n.name }), func(n namedTopic) bool {
-		t := n.topic
-		if grants.DeniedTopic(auth.KafkaDescribe, t.Namespace, t.Name) {
-			return false
-		}
-		return grants.Allowed(auth.StreamManage, tenant, t.Namespace, t.Name) || c.mayUseStream(t.Namespace, t.Name)
+		return visible(n.topic.Namespace, n.topic.Name)
 	}), nil
 }
 

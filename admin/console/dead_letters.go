@@ -3,7 +3,6 @@ package console
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -12,7 +11,7 @@ import (
 	"github.com/felixlog/felix/client"
 )
 
-const deadLettersPerPage = 20
+const deadLettersPerPage = jobsPerPage
 
 type deadLetter struct {
 	jobRow
@@ -21,8 +20,9 @@ type deadLetter struct {
 
 type deadLetterList struct {
 	queue
-	Letters    []deadLetter
-	NextCursor string
+	Letters []deadLetter
+	Search  jobSearch
+	Problem string // why a search is incomplete
 }
 
 func loadDeadLetters(r *request) (any, error) {
@@ -34,32 +34,18 @@ func loadDeadLetters(r *request) (any, error) {
 	if list.queue, err = r.describeQueue(); err != nil {
 		return nil, err
 	}
-	c, err := r.nativeForQueue(auth.WatchQueue)
+	q, err := r.queue(auth.WatchQueue)
 	if err != nil {
 		return nil, err
 	}
-	for shard := from.Shard; int(shard) < len(list.Shards) && list.NextCursor == ""; shard, from.Offset = shard+1, 0 {
-		if list.Shards[shard].DeadLetters == 0 {
-			continue
-		}
-		limit := deadLettersPerPage - len(list.Letters) + 1 // the extra one starts the next page
-		letters, err := c.Queue(r.queueStream(), list.Group).DeadLettersFrom(r.ctx, shard, from.Offset, limit)
-		if err != nil {
-			return nil, err
-		}
-		for _, l := range letters {
-			letter := deadLetter{jobRow{row{Shard: int32(shard), Offset: l.Offset}}, l}
-			if len(list.Letters) == deadLettersPerPage {
-				list.NextCursor = letter.ID()
-				break
-			}
-			rec, err := r.readJob(c, shard, l.Offset) // one at a time, because a record may be large
-			if err == nil {
-				err = letter.fill(r, rec)
-			}
-			letter.Error = messageOf(err)
-			list.Letters = append(list.Letters, letter)
-		}
+	if r.value("filter") != "" {
+		list.Problem = messageOf(list.Search.run(r, list.queue, q, client.StateDead, func(j client.JobInfo) {
+			list.Letters = append(list.Letters, deadLetter{newJobRow(r, &j), j.DeadLetter()})
+		}))
+		return list, nil
+	}
+	if err := list.loadPage(r, q, from); err != nil {
+		return nil, err
 	}
 	if len(list.Letters) == 0 && r.dropCursor() {
 		return loadDeadLetters(r)
@@ -67,15 +53,32 @@ func loadDeadLetters(r *request) (any, error) {
 	return list, nil
 }
 
-func (r *request) readJob(c *client.Client, shard uint32, offset int64) (*record, error) {
-	page, err := c.Read(r.ctx, r.queueStream(), shard, client.ReadOptions{From: offset, To: offset + 1})
-	for rec := range recordsOf(int32(shard), page) {
-		return rec, rec.err
+func (list *deadLetterList) loadPage(r *request, q *client.Queue, from client.Job) error {
+	for shard := from.Shard; int(shard) < len(list.Shards); shard, from.Offset = shard+1, 0 {
+		if list.Shards[shard].DeadLetters == 0 {
+			continue
+		}
+		limit := deadLettersPerPage - len(list.Letters) + 1 // the extra one starts the next page
+		letters, err := q.DeadLettersFrom(r.ctx, shard, from.Offset, limit)
+		if err != nil {
+			return err
+		}
+		for _, l := range letters {
+			letter := deadLetter{jobRow{row{Shard: int32(shard), Offset: l.Offset}}, l}
+			if len(list.Letters) == deadLettersPerPage {
+				list.Search.NextCursor = letter.ID()
+				return nil
+			}
+			// One at a time, because a record may be large. Unlike a read of the topic, this needs only the queue's permission.
+			if info, err := q.Job(r.ctx, shard, l.Offset); err != nil {
+				letter.Error = messageOf(err)
+			} else {
+				letter.jobRow = newJobRow(r, &info)
+			}
+			list.Letters = append(list.Letters, letter)
+		}
 	}
-	if _, outOfRange := errors.AsType[*client.CursorError](err); err == nil || outOfRange {
-		err = notFound("Retention or compaction has deleted this record.")
-	}
-	return nil, err
+	return nil
 }
 
 func downloadJob(r *request) error {
@@ -84,15 +87,16 @@ func downloadJob(r *request) error {
 	if err != nil {
 		return err
 	}
-	c, err := r.nativeForQueue(auth.WatchQueue)
+	q, err := r.queue(auth.WatchQueue)
 	if err != nil {
 		return err
 	}
-	rec, err := r.readJob(c, job.Shard, job.Offset)
-	if err == nil {
-		r.attach(fmt.Sprintf("%s-%d-%d", streamName(r), job.Shard, job.Offset), rec.value)
+	info, err := q.Job(r.ctx, job.Shard, job.Offset)
+	if err != nil || info.Record == nil {
+		return cmp.Or(err, errNoJobRecord)
 	}
-	return err
+	r.attach(fmt.Sprintf("%s-%d-%d", streamName(r), job.Shard, job.Offset), info.Record.Value)
+	return nil
 }
 
 func deadLetterActions() map[string]action {

@@ -5,16 +5,13 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
 )
 
 const (
-	jobsPerPage = 20
-	// jobSearchTime is how long a page looks for jobs. A state that few jobs have can take a whole backlog to find.
-	jobSearchTime = 2 * time.Second
+	jobsPerPage   = 20
 	allUnfinished = "unfinished"
 )
 
@@ -24,16 +21,42 @@ type jobRow struct{ row }
 // ID returns the job's name in felixctl.
 func (j jobRow) ID() string { return fmt.Sprintf("%d:%d", j.Shard, j.Offset) }
 
-// fill decodes rec into j. It uses a read slot to limit the memory for decoding.
-func (j *jobRow) fill(r *request, rec *record) error {
+var errNoJobRecord = notFound("The record was deleted, or cannot be read.")
+
+func newJobRow(r *request, info *client.JobInfo) jobRow {
+	j := row{Shard: int32(info.Shard), Offset: info.Offset}
+	switch {
+	case info.State == client.StateFinished:
+		j.Error = "The job was acknowledged, cancelled, skipped or deleted."
+	case info.Record == nil:
+		j.Error = messageOf(errNoJobRecord)
+	default:
+		decoded, err := r.decodedRow(recordOfJob(info), previewBytes)
+		if err == nil {
+			return jobRow{decoded}
+		}
+		j.Error = messageOf(err)
+	}
+	return jobRow{j}
+}
+
+// recordOfJob requires that j has a record.
+func recordOfJob(j *client.JobInfo) *record {
+	e := j.Record
+	return &record{
+		shard: int32(j.Shard), offset: e.Offset, time: e.Time, key: e.Key, value: e.Value, headers: headersOf(e.Headers),
+	}
+}
+
+// decodedRow decodes up to limit bytes of rec. It uses a read slot to limit the memory for that.
+func (r *request) decodedRow(rec *record, limit int) (row, error) {
 	r.schemas.resolve(r.ctx, rec)
 	release, err := r.acquireRead(r.ctx)
 	if err != nil {
-		return err
+		return row{}, err
 	}
 	defer release()
-	j.row = r.rowLayout(previewBytes).newRow(rec)
-	return nil
+	return r.rowLayout(limit).newRow(rec), nil
 }
 
 func parseJob(text string) (client.Job, error) {
@@ -54,11 +77,11 @@ type listedJob struct {
 
 type jobList struct {
 	queue
-	Jobs       []listedJob
-	States     []option
-	NextCursor string
-	Command    string
-	Problem    string // why the list is incomplete
+	Jobs    []listedJob
+	States  []option
+	Search  jobSearch
+	Command string
+	Problem string // why the list is incomplete
 }
 
 func loadJobs(r *request) (any, error) {
@@ -79,9 +102,13 @@ func loadJobs(r *request) (any, error) {
 	if id := r.value("job"); id != "" {
 		list.Command, err = command.arg(id).String(), list.loadOne(r, q, id)
 	} else {
-		list.Command, err = command.flag("state", state).String(), list.loadPage(r, q, client.JobState(state))
+		list.Command = command.flag("state", state).flag("filter", r.value("filter")).String()
+		err = list.Search.run(r, list.queue, q, client.JobState(state), func(j client.JobInfo) { list.add(r, j) })
 	}
-	if list.Problem = messageOf(err); err == nil && len(list.Jobs) == 0 && list.NextCursor == "" && r.dropCursor() {
+	list.Problem = messageOf(err)
+	// The end of a search must not start it again.
+	isPastEnd := err == nil && len(list.Jobs) == 0 && list.Search.NextCursor == ""
+	if isPastEnd && r.value("filter") == "" && r.value("searching") == "" && r.dropCursor() {
 		return loadJobs(r)
 	}
 	return list, nil
@@ -102,49 +129,8 @@ func (l *jobList) loadOne(r *request, q *client.Queue, id string) error {
 	return err
 }
 
-func (l *jobList) loadPage(r *request, q *client.Queue, state client.JobState) error {
-	at, err := parseJob(cmp.Or(r.value("cursor"), "0:0"))
-	if err != nil {
-		return err
-	}
-	for start := time.Now(); int(at.Shard) < len(l.Shards); {
-		if time.Since(start) > jobSearchTime {
-			l.NextCursor = fmt.Sprintf("%d:%d", at.Shard, at.Offset)
-			return nil
-		}
-		// The extra job starts the next page.
-		o := client.JobsOptions{State: state, From: at.Offset, Limit: jobsPerPage - len(l.Jobs) + 1}
-		jobs, next, err := q.Jobs(r.ctx, at.Shard, o)
-		if err != nil {
-			return err
-		}
-		for _, j := range jobs {
-			if len(l.Jobs) == jobsPerPage {
-				l.NextCursor = fmt.Sprintf("%d:%d", j.Shard, j.Offset)
-				return nil
-			}
-			l.add(r, j)
-		}
-		if at.Offset = next; next == client.NoOffset {
-			at.Shard, at.Offset = at.Shard+1, 0
-		}
-	}
-	return nil
-}
-
 func (l *jobList) add(r *request, info client.JobInfo) {
-	j := listedJob{jobRow{row{Shard: int32(info.Shard), Offset: info.Offset}}, info}
+	j := listedJob{newJobRow(r, &info), info}
 	j.Info.Record = nil
-	switch e := info.Record; {
-	case info.State == client.StateFinished:
-		j.Error = "The job was acknowledged, cancelled, skipped or deleted."
-	case e == nil:
-		j.Error = "The record was deleted, or cannot be read."
-	default:
-		err := j.fill(r, &record{
-			shard: j.Shard, offset: e.Offset, time: e.Time, key: e.Key, value: e.Value, headers: headersOf(e.Headers),
-		})
-		j.Error = messageOf(err)
-	}
 	l.Jobs = append(l.Jobs, j)
 }

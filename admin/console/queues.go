@@ -168,7 +168,6 @@ func (q queue) Sample() map[string]int64 {
 
 type queueList struct {
 	Queues     []queue
-	Denied     int      // the number of streams that the user may not manage
 	Problems   []string // for the streams whose queues could not be read
 	NextCursor string
 }
@@ -196,8 +195,6 @@ func loadQueues(r *request) (_ any, err error) {
 	omitted := 0
 	for _, s := range streams.Items {
 		switch {
-		case s.Denied:
-			list.Denied++
 		case s.Error == "":
 			list.Queues = append(list.Queues, queuesOf(s)...)
 		case len(list.Problems) == maxQueueProblems:
@@ -297,7 +294,6 @@ func (r *request) namedQueue() queue {
 	return q
 }
 
-// describeQueue uses the native protocol, which unlike the REST API does not require stream.manage.
 func (r *request) describeQueue() (queue, error) {
 	q := r.namedQueue()
 	handle, err := r.queue(auth.WatchQueue)

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
+	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 )
@@ -61,10 +63,28 @@ func loadRecord(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	page.Queues = r.queueNames(page.Stream)
 	return page, r.findRecord(page.Stream, func(rec *record) {
 		found := r.listLayout(detailBytes).newRow(rec)
 		found.digest, page.Body = r.path("id"), &found
 	})
+}
+
+// queueNames returns the queues in which the record in the path is a job, as far as the user may see them.
+func (r *request) queueNames(stream apitypes.Stream) (names []string) {
+	if !stream.Durable {
+		return nil
+	}
+	// The page is useful without the links. A queue covers all partitions, so one page is enough.
+	defer r.limitTimeTo(time.Second)()
+	var page apitypes.Page[apitypes.QueueGroup]
+	_ = r.get(r.namespacePath("streams", r.path("stream"), "queue-groups")+"?limit=20", &page)
+	for _, g := range page.Items {
+		if !slices.Contains(names, g.Group) {
+			names = append(names, g.Group)
+		}
+	}
+	return names
 }
 
 // downloadRecord sends the whole key or value of a record as a file.

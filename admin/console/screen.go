@@ -47,6 +47,7 @@ func allScreens() []screen {
 		schemaScreens(),
 		groupScreens(),
 		queueScreens(),
+		scheduleScreens(),
 		transactionScreens(),
 		cacheScreens(),
 		mirrorScreens(),
@@ -172,7 +173,7 @@ func execute(file, name string, data any) (string, error) {
 	if !ok {
 		parsed, err := template.New("").Funcs(templateFuncs).
 			ParseFS(assets, "templates/layout.html", "templates/payload.html", "templates/preview.html",
-				"templates/queue-parts.html", "templates/"+file+".html")
+				"templates/queue-parts.html", "templates/schedule-list.html", "templates/"+file+".html")
 		if err != nil {
 			return "", err
 		}

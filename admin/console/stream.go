@@ -25,6 +25,7 @@ type streamPage struct {
 	TailCommand                    string
 
 	EffectiveAge, EffectiveSize string
+	Queues                      []string // only on the page of a record
 
 	Rejections *apitypes.SchemaRejections // nil unless the topic validates schema IDs and the count is known
 }

@@ -41,6 +41,7 @@ func streamScreens() []screen {
 		path: streamPath + "/consumers", section: "streams", template: "stream/*", load: loadConsumers,
 	}, {
 		path: streamPath + "/schedules", section: "streams", template: "stream/*", load: loadSchedules,
+		actions: scheduleActions(),
 	}, {
 		path: streamPath + "/publish", section: "streams", template: "stream/*", load: loadPublish,
 		actions: map[string]action{"publish": {command: publishCommand, run: publish}},

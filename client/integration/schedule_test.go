@@ -44,14 +44,18 @@ func allSchedules(ctx context.Context, c *client.Client, s client.Stream, limit 
 func TestScheduleTicksUntilItIsDeleted(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		s, ctx := startServer(t), testContext(t)
-		c, stream := s.connect(), s.CreateStream("billing", 2)
+		c, stream := s.connect(), s.CreateStream("billing", 1)
 		start := time.Now().Add(3 * time.Second).Truncate(time.Second)
 		given := client.Schedule{
 			Name: `ü "/<a>`, At: start.Add(-time.Millisecond + 1), Every: 2*time.Second - 1, Value: []byte("\xff"),
 			Headers: []client.Header{{Key: "null"}, {Key: "h", Value: []byte("v")}},
 		}
 		want := client.ScheduleInfo{Schedule: given, Next: start, LastOffset: client.NoOffset}
-		want.At, want.Every = start, 2*time.Second
+		want.At, want.Every, want.Key, want.Stream = start, 2*time.Second, given.Name, client.Stream{Namespace: "default", Name: "billing"}
+		upcoming := func() []time.Time {
+			return []time.Time{want.Next, want.Next.Add(want.Every), want.Next.Add(2 * want.Every)}
+		}
+		want.Upcoming = upcoming()
 		got, err := c.SetSchedule(ctx, stream, given)
 		must(t, err)
 		if want.Author = got.Author; got.Author == "" || !cmp.Equal(got, want) {
@@ -72,6 +76,7 @@ func TestScheduleTicksUntilItIsDeleted(t *testing.T) {
 		}
 
 		want.Last, want.Next, want.LastOffset = start.Add(want.Every), start.Add(2*want.Every), 1
+		want.Upcoming = upcoming()
 		if got, err = c.SetSchedule(ctx, stream, given); err != nil || !cmp.Equal(got, want) {
 			t.Errorf("set again: got %+v, %v; want %+v", got, err, want)
 		}

@@ -43,6 +43,20 @@ func (m *GroupJobs) codeFields(c *coder) {
 	numOmitZero(c, "limit", &m.Limit)
 }
 
+// GroupSearch is like GroupJobs, but selects the jobs that match a filter, and those that are JobInfo.Undecided.
+// Without a state, it also examines the dead letters. It requires FeatureGroupSearch.
+type GroupSearch struct {
+	GroupJobs
+	Filter string // see docs/reference/filters.md
+}
+
+func (*GroupSearch) wireType() string { return "group_search" }
+
+func (m *GroupSearch) codeFields(c *coder) {
+	m.GroupJobs.codeFields(c)
+	c.str("filter", &m.Filter)
+}
+
 // GroupJob is a request for one job in any state. The response is a GroupJobList with one job. It requires
 // FeatureGroupJobs.
 type GroupJob struct {
@@ -57,7 +71,7 @@ func (m *GroupJob) codeFields(c *coder) {
 	num(c, "offset", &m.Offset)
 }
 
-// GroupJobList is the response to GroupJobs and GroupJob.
+// GroupJobList is the response to GroupJobs, GroupSearch and GroupJob.
 type GroupJobList struct {
 	Jobs []JobInfo
 	// Next is the From of the following page, which even an empty page can have.
@@ -74,6 +88,11 @@ type JobInfo struct {
 	DueMillis      uint64
 	Worker, Reason string
 	Failure        JobFailure
+	// FailedMillis and Copied are as in the DeadLetter of a dead job.
+	FailedMillis uint64
+	Copied       bool
+	// Undecided means that the server cannot tell whether the job matches the filter.
+	Undecided bool
 	// Payload is as in a StreamRecord. It is nil if the job is finished, or its record is deleted or cannot be sent.
 	Payload         []byte
 	TimestampMicros uint64
@@ -90,6 +109,9 @@ func (m *GroupJobList) codeFields(c *coder) {
 		c.strOmitZero("worker", &j.Worker)
 		c.strOmitZero("reason", &j.Reason)
 		j.Failure.code(c)
+		numOmitZero(c, "failed_ms", &j.FailedMillis)
+		c.booleanOmitZero("copied", &j.Copied)
+		c.booleanOmitZero("undecided", &j.Undecided)
 		c.bytesOpt("payload", &j.Payload)
 		numOmitZero(c, "timestamp_micros", &j.TimestampMicros)
 	})

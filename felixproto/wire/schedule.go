@@ -24,6 +24,8 @@ func (s *ScheduleScope) codeScheduleScope(c *coder) {
 // Schedule is the definition of a schedule.
 type Schedule struct {
 	Name string
+	// Key is that of the ticks. The default is Name. It requires FeatureScheduleControl.
+	Key string
 	// AtMillis is the Unix time of a single tick, or the time from which EveryMillis counts.
 	AtMillis, EveryMillis Opt[int64]
 	Cron, TimeZone        string
@@ -33,6 +35,7 @@ type Schedule struct {
 
 func (s *Schedule) codeSchedule(c *coder) {
 	c.str("name", &s.Name)
+	c.strOmitZero("key", &s.Key)
 	c.signedOpt("at_ms", &s.AtMillis)
 	c.signedOpt("every_ms", &s.EveryMillis)
 	c.strOmitZero("cron", &s.Cron)
@@ -113,7 +116,11 @@ type ScheduleInfo struct {
 	Schedule
 	// NextMillis and LastMillis are the due times of the next and the latest tick, or 0 if there is none.
 	NextMillis, LastMillis uint64
-	// LastOffset is that of the latest tick of the current timing, in shard 0.
+	// UpcomingMillis has the next few times, except in the response to a ScheduleList.
+	UpcomingMillis []uint64
+	Shard          uint32 // of the ticks
+	Paused         bool
+	// LastOffset is that of the latest tick of the current timing, in Shard.
 	LastOffset      Opt[uint64]
 	Skipped         uint64
 	Author, Problem string
@@ -126,6 +133,11 @@ func (m *SchedulePage) codeFields(c *coder) {
 		s.codeSchedule(c)
 		numOmitZero(c, "next_tick_ms", &s.NextMillis)
 		numOmitZero(c, "last_tick_ms", &s.LastMillis)
+		if set := len(s.UpcomingMillis) > 0; c.present("upcoming_ms", &set) {
+			numbers(c, "upcoming_ms", &s.UpcomingMillis)
+		}
+		numOmitZero(c, "shard", &s.Shard)
+		c.booleanOmitZero("paused", &s.Paused)
 		numOpt(c, "last_offset", &s.LastOffset)
 		numOmitZero(c, "skipped", &s.Skipped)
 		c.strOmitZero("author", &s.Author)
@@ -145,5 +157,80 @@ func (*ScheduleDeleted) wireType() string { return "schedule_deleted" }
 
 func (m *ScheduleDeleted) codeFields(c *coder) {
 	c.boolean("existed", &m.Existed)
+	num(c, "request_id", &m.RequestID)
+}
+
+// ScheduleControl is a request to pause, resume or run a schedule. The response is ScheduleControlled. It requires
+// FeatureScheduleControl.
+type ScheduleControl struct {
+	ScheduleScope
+	Name   string
+	Action string // "pause", "resume" or "run"; only the last is not idempotent
+}
+
+func (*ScheduleControl) wireType() string { return "schedule_control" }
+
+func (m *ScheduleControl) codeFields(c *coder) {
+	m.codeScheduleScope(c)
+	c.str("name", &m.Name)
+	c.str("action", &m.Action)
+}
+
+// ScheduleControlled is the response to ScheduleControl.
+type ScheduleControlled struct {
+	Existed bool
+	// TickMillis is the due time of the tick that "run" has written, and otherwise that of the next tick, or 0.
+	TickMillis uint64
+	// Shard and Offset are the position of the tick that "run" has written.
+	Shard     uint32
+	Offset    uint64
+	RequestID uint64
+}
+
+func (*ScheduleControlled) wireType() string { return "schedule_controlled" }
+
+func (m *ScheduleControlled) codeFields(c *coder) {
+	c.boolean("existed", &m.Existed)
+	numOmitZero(c, "tick_ms", &m.TickMillis)
+	numOmitZero(c, "shard", &m.Shard)
+	numOmitZero(c, "offset", &m.Offset)
+	num(c, "request_id", &m.RequestID)
+}
+
+// ScheduleTopics is a request for the streams that may have schedules, and to which the client may subscribe. Any node
+// serves it. The response is ScheduleTopicPage. It requires FeatureScheduleControl.
+type ScheduleTopics struct {
+	// From is the lowest name of a Kafka topic to list.
+	From      string
+	RequestID uint64
+}
+
+func (*ScheduleTopics) wireType() string { return "schedule_topics" }
+
+func (m *ScheduleTopics) codeFields(c *coder) {
+	c.strOmitZero("from", &m.From)
+	num(c, "request_id", &m.RequestID)
+}
+
+// ScheduleTopicPage is the response to ScheduleTopics.
+type ScheduleTopicPage struct {
+	// Streams are sorted by their names as Kafka topics.
+	Streams []ScheduledStream
+	// Next is the From of the following page, which even an empty page can have.
+	Next      string
+	RequestID uint64
+}
+
+// ScheduledStream names a stream of the client's tenant.
+type ScheduledStream struct{ Namespace, Stream string }
+
+func (*ScheduleTopicPage) wireType() string { return "schedule_topic_page" }
+
+func (m *ScheduleTopicPage) codeFields(c *coder) {
+	list(c, "streams", &m.Streams, func(c *coder, s *ScheduledStream) {
+		c.str("namespace", &s.Namespace)
+		c.str("stream", &s.Stream)
+	})
+	c.strOmitZero("next", &m.Next)
 	num(c, "request_id", &m.RequestID)
 }

@@ -110,7 +110,7 @@ func TestNoErrorTextFailsANack(t *testing.T) {
 		c.createTopic("jobs", 1)
 		offset := 0
 		for text, want := range map[string]string{
-			`"` + strings.Repeat("é", 300_000) + `"`: `"error":"` + strings.Repeat("é", 512) + `",`,
+			`"` + strings.Repeat("é", 300_000) + `"`: `"error":"` + strings.Repeat("é", 254) + `\n[...]\n` + strings.Repeat("é", 254) + `",`,
 			`"cut \ud83d"`:   "\"error\":\"cut \uFFFD\",",
 			"\"latin \xe9\"": "\"error\":\"latin \uFFFD\",",
 			`{"code":7}`:     `"error":"{\"code\":7}",`,
@@ -157,7 +157,7 @@ func TestWorkReportsTheErrorsOfItsHandler(t *testing.T) {
 		c.must(err)
 		for _, l := range letters {
 			if text := l.LastFailure.Error; !strings.HasPrefix(text, fmt.Sprint("job ", l.Offset, " é")) ||
-				!strings.HasSuffix(text, "é") || len(text) < 1023 || len(text) > 1024 {
+				!strings.HasSuffix(text, client.ErrDeadLetter.Error()) || len(text) < 1022 || len(text) > 1024 {
 				t.Fatalf("job %d has %q", l.Offset, text)
 			}
 		}

@@ -34,6 +34,14 @@ func (c *httpCluster) schedule(name string) (s listedSchedule) {
 func (c *httpCluster) ticks() map[string][]time.Time {
 	c.t.Helper()
 	all := map[string][]time.Time{}
+	for p := range strings.Count(c.via[0].Expect(200, "", "GET /topics/t/partitions", "").Body, "end_offset") {
+		c.addTicks(all, p) // growth moves a key only to a later partition
+	}
+	return all
+}
+
+func (c *httpCluster) addTicks(all map[string][]time.Time, partition int) {
+	c.t.Helper()
 	for from := "earliest"; ; {
 		var page struct {
 			Records []struct {
@@ -43,9 +51,9 @@ func (c *httpCluster) ticks() map[string][]time.Time {
 			}
 			NextOffset int `json:"next_offset"`
 		}
-		c.must(json.Unmarshal([]byte(c.via[0].Expect(200, "", "GET /topics/t/partitions/0/records?limit=1000&from="+from, "").Body), &page))
+		c.must(json.Unmarshal([]byte(c.via[0].Expect(200, "", fmt.Sprintf("GET /topics/t/partitions/%d/records?limit=1000&from=%s", partition, from), "").Body), &page))
 		if len(page.Records) == 0 {
-			return all
+			return
 		}
 		for _, r := range page.Records {
 			dueMs, err := strconv.ParseInt(r.Headers[len(r.Headers)-1].Value, 10, 64)
@@ -98,17 +106,19 @@ func TestInvalidScheduleNamesItsFieldAndCreatesNoTopic(t *testing.T) {
 	testHTTP(t, 1, func(_ *testing.T, c *httpCluster) {
 		via := c.via[0]
 		for body, want := range map[string]string{
-			``:                                     "needs at, every_ms or cron",
-			`{"cron":"61 * * * *"}`:                "cron",
-			`{"cron":"0 0 30 2 *"}`:                "never matches",
-			`{"cron":"@daily","time_zone":"Mars"}`: "time_zone",
-			`{"every_ms":999}`:                     "every_ms must",
-			`{"every_ms":0,"cron":"@daily"}`:       "every_ms must",
-			`{"every_ms":"1s"}`:                    ".every_ms",
-			`{"at":"2028-01-05 09:00"}`:            "at must be a time",
-			`{"at":"1990-01-05T09:00:00Z"}`:        "more than a day ago",
-			`{"every_ms":1000,"key":"k"}`:          `unknown field \"key\"`,
-			`{"every_ms":1000,"value":"a","value_base64":"YQ=="}`:       "only one of value",
+			``:                                                    "needs at, every_ms or cron",
+			`{"cron":"61 * * * *"}`:                               "cron",
+			`{"cron":"0 0 30 2 *"}`:                               "never matches",
+			`{"cron":"@daily","time_zone":"Mars"}`:                "time_zone",
+			`{"every_ms":999}`:                                    "every_ms must",
+			`{"every_ms":0,"cron":"@daily"}`:                      "every_ms must",
+			`{"every_ms":"1s"}`:                                   ".every_ms",
+			`{"at":"2028-01-05 09:00"}`:                           "at must be a time",
+			`{"at":"1990-01-05T09:00:00Z"}`:                       "more than a day ago",
+			`{"every_ms":1000,"paused":true}`:                     `unknown field \"paused\"`,
+			`{"every_ms":1000,"key":""}`:                          "key must not be empty",
+			`{"cron":"*-5 * * * *"}`:                              "invalid minute",
+			`{"every_ms":1000,"value":"a","value_base64":"YQ=="}`: "only one of value",
 			`{"every_ms":1000,"headers":[{"name":"felix-deliver-at"}]}`: "headers must not",
 		} {
 			via.Expect(400, want, "PUT "+schedulesOfT+"/a", body)
@@ -171,6 +181,11 @@ func TestTicksAreNeitherLostNorRepeatedAcrossRestartsKillsAndMoves(t *testing.T)
 		time.Sleep(30 * time.Second)
 		leader.Restart()
 		check("a kill", 5)
+		other := c.Nodes[(c.leaderOf(0)+1)%3]
+		other.Kill() // it receives ticks, but has no schedule
+		time.Sleep(30 * time.Second)
+		other.Restart()
+		check("a kill of another leader", 25)
 
 		for _, n := range c.Nodes {
 			n.Kill()
@@ -178,7 +193,7 @@ func TestTicksAreNeitherLostNorRepeatedAcrossRestartsKillsAndMoves(t *testing.T)
 		time.Sleep(time.Minute)
 		c.Start()
 		time.Sleep(20 * time.Second)
-		check("an outage", 50)
+		check("an outage", 70)
 	})
 }
 

@@ -107,8 +107,9 @@ func TestMalformedFilterIsRejectedWithItsPosition(t *testing.T) {
 
 func FuzzFilter(f *testing.F) {
 	f.Add(`not (value.after["a.b *"] < 3 or header.x contains 'a') and key[0] != null`, change)
+	f.Add(`id = "a" or error contains "b"`, change)
 	f.Fuzz(func(t *testing.T, text, value string) {
-		filter, err := Parse(text)
+		filter, err := ParseForJobs(text)
 		if e, ok := errors.AsType[*SyntaxError](err); err != nil && (!ok || e.Position < 1 || e.Position > len(text)+1) {
 			t.Errorf("got %v", err)
 		}

@@ -21,8 +21,13 @@ const (
 	rootKey    = "key"
 	rootValue  = "value"
 	rootHeader = "header"
+	rootID     = "id"
+	rootError  = "error" // only of a job
 	opContains = "contains"
 )
+
+// idHeader is broker.RecordIDHeader.
+const idHeader = "felix-id"
 
 const (
 	namePattern   = `[\pL\pN_$@-]+`
@@ -57,11 +62,17 @@ func (e *SyntaxError) Error() string {
 }
 
 // Parse parses a filter. It returns nil for an empty text. Errors have the type *SyntaxError.
-func Parse(text string) (*Filter, error) {
+func Parse(text string) (*Filter, error) { return parse(text, false) }
+
+// ParseForJobs is like Parse, but also accepts the field error.
+func ParseForJobs(text string) (*Filter, error) { return parse(text, true) }
+
+func parse(text string, forJobs bool) (*Filter, error) {
 	if strings.TrimSpace(text) == "" {
 		return nil, nil
 	}
 	p := newParser(text)
+	p.forJobs = forJobs
 	p.filter.root = p.disjunction()
 	p.expectEnd("expected and, or, or the end of the filter")
 	if p.err != nil {
@@ -90,6 +101,7 @@ func Member(parent, name string) string {
 // parser is a recursive descent parser. After the first error, it sees no further input.
 type parser struct {
 	text, rest string
+	forJobs    bool
 	filter     Filter
 	err        error
 }
@@ -204,7 +216,17 @@ func (p *parser) comparison() (c comparison) {
 func (p *parser) field() (f Field) {
 	p.skipSpace()
 	f.root = nameToken.FindString(p.rest)
-	if f.root != rootKey && f.root != rootValue && f.root != rootHeader {
+	switch {
+	case f.root == rootID:
+		p.take(nameToken)
+		return Field{root: rootHeader, path: []string{idHeader}}
+	case f.root == rootError && p.forJobs:
+		p.take(nameToken)
+		return f
+	case f.root == rootKey, f.root == rootValue, f.root == rootHeader:
+	case p.forJobs:
+		p.fail("expected id, error, or a field that starts with key, value or header, such as value.customer")
+	default:
 		p.fail("expected a field that starts with key, value or header, such as value.after.city")
 	}
 	p.take(nameToken)

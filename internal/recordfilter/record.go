@@ -26,11 +26,13 @@ type Record struct {
 	Key, Value Part
 	// Header returns the value of the last header with the given name, or nil.
 	Header func(name string) []byte
+	// Failure is the latest error of a job, or empty.
+	Failure string
 }
 
 // Field names a part of a record, or something inside it.
 type Field struct {
-	root string   // "key", "value" or "header"
+	root string   // "key", "value", "header" or "error"
 	path []string // names and array indexes; exactly one name for a header
 }
 
@@ -62,8 +64,13 @@ var (
 
 // Get returns the content of f. It fails if f is in a part that cannot be decoded, or inside one that is not JSON.
 func (r *Record) Get(f Field) (Value, error) {
-	if f.root == rootHeader {
+	switch {
+	case f.root == rootHeader:
 		return textValue(r.Header(f.path[0])), nil
+	case f.root == rootError && r.Failure == "":
+		return Value{}, nil
+	case f.root == rootError:
+		return Value{gjson.Result{Type: gjson.String, Str: r.Failure}}, nil
 	}
 	part, notJSON := &r.Value, errValueNotJSON
 	if f.root == rootKey {

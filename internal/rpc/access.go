@@ -79,6 +79,10 @@ var access = map[string]role{
 	"Transactions.Enlist":       broker, // only partitions of which the sender has a replica
 	"Transactions.WriteMarkers": broker, // only if the sender has a replica of a coordinator's shard
 	"Transactions.Resolve":      broker, // aborts only for a partition of which the sender has a replica
+	"Schedules.Open":            broker, // only if the sender leads the topic's partition 0
+	"Schedules.Write":           broker, // likewise
+	"Schedules.Search":          broker, // likewise
+	"Schedules.Locate":          broker, // likewise
 	"Queues.Seek":               broker, // only if the sender coordinates groups
 	"Queues.Follow":             broker, // likewise
 	"Queues.Delete":             broker, // likewise
@@ -115,6 +119,7 @@ var access = map[string]role{
 	"Broker.OldestRecord":      broker,
 	"Schemas.Check":            broker,
 	"Queues.Describe":          broker,
+	"Schedules.FindEmpty":      broker,
 	"Queues.Groups":            broker,
 	"ShareGroups.Subscription": broker,
 	"Mirrors.Status":           broker,

@@ -24,6 +24,12 @@ var addedCalls = testutil.Schema{
 	"rpc Broker.OldestRecord(ShardID) Int64":           4,
 	"rpc Streams.FindIDs(FindIDsRequest) FoundIDs":     4,
 
+	"rpc Schedules.Open(ShardID) TicksOpened":                4,
+	"rpc Schedules.Write(TickWrite) TickWritten":             4,
+	"rpc Schedules.Search(TickSearch) TicksFound":            4,
+	"rpc Schedules.Locate(TickLocate) TicksLocated":          4,
+	"rpc Schedules.FindEmpty(ScheduleShards) ScheduleShards": 4,
+
 	"rpc Jobs.Publish(JobPublishCall) JobPublishResult":       4,
 	"rpc Jobs.Size(JobCountCall) JobCounts":                   4,
 	"rpc Jobs.Manage(JobManageCall) Empty":                    4,

@@ -28,7 +28,7 @@ func TestRemovedAuthorsScheduleStaysPausedAfterAFailover(t *testing.T) {
 
 		source.call(http.MethodDelete, users+"/shop", nil)
 		testutil.Eventually(t, "the copy of the pause", func() bool {
-			return strings.Contains(m.http().Call("GET "+schedulesPath+"/shops", "").Body, "paused")
+			return strings.Contains(m.http().Call("GET "+schedulesPath+"/shops", "").Body, `"problem":"paused`)
 		})
 		source.nodes[0].Kill()
 		m.call(http.MethodPost, mirrorPath+"/failover", apitypes.MirrorFailoverRequest{})

@@ -10,7 +10,7 @@ type Counts struct {
 	DeadLetters int `json:"dead_letters"`
 	// Lag counts the unfinished records, including those that were never delivered.
 	Lag int64 `json:"lag"`
-	// OldestUnixMs is the timestamp of the first unfinished record, or 0 if it is unknown.
+	// OldestUnixMs is when the oldest unfinished job became due, or 0 if none is due or that is unknown.
 	OldestUnixMs int64 `json:"oldest_unix_ms,omitzero"`
 	// Waiting counts the delayed jobs that a poll has reached, and that are not due. Lag includes them.
 	Waiting int `json:"waiting"`

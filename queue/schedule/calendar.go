@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"cmp"
 	"math/bits"
 	"regexp"
 	"strings"
@@ -45,7 +46,7 @@ func newCalendar(expression, zoneName string) (times, error) {
 	}
 	parsed, err := cronParser.Parse(expression)
 	if err != nil {
-		return nil, invalidf("cron %.64q is invalid: %.200v; %s", expression, err, form)
+		return nil, cmp.Or(checkCronFields(expression), invalidf("cron %.64q is invalid: %s", expression, form))
 	}
 	spec, ok := parsed.(*cron.SpecSchedule)
 	if !ok {
@@ -81,16 +82,36 @@ func (c calendar) periodAt(unix int64) period {
 	return p
 }
 
+// followsWallClock is false if every hour is selected. Ticks then follow elapsed time: a gap has none, and a repeated
+// hour has all of its own.
+func (c calendar) followsWallClock() bool { return c.spec.Hour&allHours != allHours }
+
+// wallOf returns the wall-clock time that the tick at unix stands for, as if that were in UTC.
+func (c calendar) wallOf(unix int64) int64 {
+	p := c.periodAt(unix)
+	if endsGap := unix == p.start && p.before < p.offset; endsGap {
+		return min(c.spec.Next(time.Unix(unix+p.before-1, 0).UTC()).Unix(), unix+p.offset)
+	}
+	return unix + p.offset
+}
+
+// atWall returns the first time at which the clock has reached wall.
+func (c calendar) atWall(wall int64) int64 {
+	for p := c.periodAt(wall - daySeconds); ; p = c.periodAt(p.end) {
+		if found := max(wall-p.offset, p.start); found < p.end {
+			return found
+		}
+	}
+}
+
 // from returns the first time at or after unix, or 0 if there is none.
 func (c calendar) from(unix int64) int64 {
-	// With every hour selected, ticks follow elapsed time: a gap has none, and a repeated hour has all of its own.
-	followsWallClock := c.spec.Hour&allHours != allHours
 	for {
 		p := c.periodAt(unix)
 		wall, wallAtChange := unix+p.offset, p.start+p.before
 		// Continue where the clock stood before it changed. That includes the times in a gap, which all run at its end,
 		// and excludes the repeated times, which have run already.
-		if followsWallClock && (unix == p.start || wall < wallAtChange) {
+		if c.followsWallClock() && (unix == p.start || wall < wallAtChange) {
 			wall = wallAtChange
 		}
 		match := c.spec.Next(time.Unix(wall-1, 0).UTC())

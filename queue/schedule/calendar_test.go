@@ -111,3 +111,16 @@ func FuzzCron(f *testing.F) {
 		}
 	})
 }
+
+func TestWallClockTimeLeadsBackToItsTick(t *testing.T) {
+	for _, from := range []string{"2027-03-26", "2027-10-29"} {
+		cal := mustCompile(t, "30 2 * * *", "Europe/Berlin")
+		start, _ := time.Parse(time.DateOnly, from)
+		for unix, n := cal.from(start.Unix()), 0; n < 4; unix, n = cal.from(unix+1), n+1 {
+			wall := cal.wallOf(unix)
+			if clock := time.Unix(wall, 0).UTC().Format("15:04"); clock != "02:30" || cal.atWall(wall) != unix {
+				t.Errorf("the tick at %d stands for %s, which is at %d", unix, clock, cal.atWall(wall))
+			}
+		}
+	}
+}

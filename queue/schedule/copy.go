@@ -1,7 +1,6 @@
 package schedule
 
 import (
-	"bytes"
 	"context"
 	"slices"
 
@@ -52,9 +51,9 @@ func (s *Service) ApplyPage(ctx context.Context, u PageUpdate) (checkpoint Check
 	if err != nil {
 		return checkpoint, err
 	}
-	if slices.ContainsFunc(page.entries, func(e pageEntry) bool { return e.def != nil && e.def.pause != 0 }) {
+	if slices.ContainsFunc(page.entries, func(e pageEntry) bool { return e.needsVersion4() }) {
 		// Release 0.4.0 could not load the record, and another cluster is not trusted to send only what was asked for.
-		if err := s.opts.Image().MetadataVersion().Require(metadata.MetadataV4, "a paused schedule"); err != nil {
+		if err := s.opts.Image().MetadataVersion().Require(metadata.MetadataV4, "a pause or a key"); err != nil {
 			return checkpoint, err
 		}
 	}
@@ -116,17 +115,21 @@ func (t *Table) applyPage(p *Page, copiedEnd ids.Offset) error {
 			mark = min(mark, s.progress.offset)
 		}
 	}
-	t.putMark(mark)
+	t.putMark(t.laneOf(0), mark)
 	return nil
 }
 
 // copyProgress stores the source's progress of s. A mirror writes records in the leader epochs of this cluster, and
 // activate takes a tick in another epoch for lost. The epoch is therefore replaced once the tick is here. Until then
-// the tick does count as lost, unless the search finds it.
+// the tick does count as lost, unless the search finds it. This node cannot see the other partitions, so their ticks
+// get no epoch, and activate compares them with the offsets at which the mirror has stopped.
 func (t *Table) copyProgress(s *schedule, p progress, copiedEnd ids.Offset) {
 	switch {
 	case p.offset == ids.NoOffset:
 		delete(t.copy.awaited, s.name)
+	case p.partition != 0:
+		delete(t.copy.awaited, s.name)
+		p.epoch = ids.NoEpoch
 	case p.offset < copiedEnd:
 		delete(t.copy.awaited, s.name)
 		p.epoch = t.stream.EpochAt(p.offset)
@@ -151,7 +154,7 @@ func (t *Table) applyEntry(e *pageEntry, copiedEnd ids.Offset) error {
 	defer t.tx.Split()
 	s, _ := t.schedules.Get(e.name)
 	switch {
-	case e.kind == wholeEntry && (s == nil || !bytes.Equal(s.def.encode(nil), e.def.encode(nil))):
+	case e.kind == wholeEntry && (s == nil || !s.def.equals(e.def)):
 		// The source has applied the limit on the number. The copy can exceed it until deleteUnlisted has run.
 		if t.schedules.Len() >= 2*MaxPerTopic {
 			return errInvalidPage
@@ -161,6 +164,9 @@ func (t *Table) applyEntry(e *pageEntry, copiedEnd ids.Offset) error {
 		}
 		s = t.ensure(e.name)
 		t.putDefinition(s, e.def)
+		if s.hasProgress {
+			t.setTimer(s) // a pause may have begun or ended, without any progress
+		}
 	case s == nil:
 		return nil
 	case e.kind == deletionEntry:

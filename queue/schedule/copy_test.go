@@ -145,3 +145,81 @@ func TestCopiedTickIsWrittenAgainOnlyIfItNeverArrives(t *testing.T) {
 		})
 	}
 }
+
+// setMirrorOfTwo is like setMirror for two partitions. The second one has stopped at its end.
+func (h *harness) setMirrorOfTwo(state metadata.MirrorState) {
+	stop := h.second.Term().Bounds().End
+	h.changeTopic(func(t *metadata.Topic) {
+		withSecondPartition(t)
+		t.Mirror = &metadata.MirroredTopic{SourceID: t.ID, State: state, Shards: []metadata.MirroredShard{{}, {Stop: stop}}}
+	})
+}
+
+func TestCopiedKeyedTickIsWrittenAgainOnlyIfItNeverArrives(t *testing.T) {
+	// The page was read after the first of three ticks.
+	for arrived, want := range []string{"b@1m0s+2m1s", "b@2m0s+1m1s", "b@3m0s+1s", ""} {
+		runWithTwo(t, func(h, second *harness) {
+			h.put("b", every(time.Minute))
+			h.advance(time.Minute)
+			pages, _ := h.readPages(schedule.Checkpoint{})
+			h.advance(2 * time.Minute)
+			h.becomeStandby()
+			h.setMirrorOfTwo(0)
+			h.expectAfter(pages, "b")
+			h.stop()
+			second.stream, second.epochs = h.prefix(second.stream, arrived), map[ids.Offset]ids.LeaderEpoch{0: 7, 1: 7, 2: 7}
+			h.setMirrorOfTwo(metadata.MirrorStopped)
+			second.produce(recordbatch.BuilderOptions{}, "other", 0) // takes the offset of a tick that has not arrived
+			h.restartAfter(time.Second)
+			h.equal("ticks written here", strings.Join(second.ticks()[arrived:], " "), want)
+		})
+	}
+}
+
+func TestCopyOfAScheduleWhosePartitionIsMissingTicksElsewhere(t *testing.T) {
+	runWithTwo(t, func(h, _ *harness) {
+		h.put("b", every(time.Minute))
+		pages, _ := h.readPages(schedule.Checkpoint{})
+		h.becomeStandby() // with one partition
+		h.expectAfter(pages, "b")
+		h.promote()
+		h.advance(time.Minute)
+		h.wantTicks("b@1m0s")
+	})
+}
+
+func TestManualPauseReachesTheCopy(t *testing.T) {
+	for _, version := range []metadata.MetadataVersion{metadata.MetadataV3, metadata.MetadataV4} {
+		runWithTwo(t, func(h, _ *harness) {
+			h.put("a", every(time.Minute))
+			h.put("b", every(time.Minute))
+			h.advance(time.Minute)
+			before, checkpoint := h.readPagesWith(schedule.Checkpoint{}, version == metadata.MetadataV4)
+			h.control("a", schedule.Pause)
+			after, _ := h.readPagesWith(checkpoint, version == metadata.MetadataV4)
+			h.version = version
+			h.becomeStandby()
+			h.expectAfter(append(before, after...), "a", "b")
+			h.setMirror(metadata.MirroredTopic{State: metadata.MirrorStopped})
+			h.advance(time.Minute)
+			h.equal("ticks of a", strings.Count(strings.Join(h.ticks(), " "), "a@"), 1)
+		})
+	}
+}
+
+func TestCopyAtVersion3RejectsKeysAndTheirProgress(t *testing.T) {
+	runWithTwo(t, func(h, _ *harness) {
+		h.put("b", every(time.Minute))
+		_, checkpoint := h.readPages(schedule.Checkpoint{})
+		h.advance(time.Minute)
+		progress, checkpoint := h.readPages(checkpoint)
+		h.put("a", every(time.Minute))
+		keyed, _ := h.readPages(checkpoint)
+		h.version = metadata.MetadataV3
+		h.becomeStandby()
+		for _, page := range [][]byte{progress[0], keyed[0]} {
+			_, err := h.applyPage(page)
+			h.wantVersionError(err)
+		}
+	})
+}

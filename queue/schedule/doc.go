@@ -9,12 +9,13 @@
 // # Invariants
 //
 //   - A schedule's progress advances only after its tick is committed, so a crash cannot lose a tick.
-//   - A tick whose progress is not stored has an offset at or above the table's stored mark. The stream is searched
-//     from there before another tick is written or a schedule changes, so a change of leader repeats no tick.
+//   - A tick whose progress is not stored has an offset at or above the stored mark of its partition. That
+//     is searched from there before it gets another tick or one of its schedules changes, so a change of leader repeats
+//     no tick. No write that was sent before a search is appended after it.
 //   - A schedule's timing and record do not change while its tick is in flight.
-//   - A table has at most one task that writes ticks, and none while no tick is due.
+//   - A table has at most one task for each partition, and none while no tick is due.
 //
 // # Locking
 //
-// A Table is guarded by the lock of its projection.Runtime. zoneCache.mu is a leaf lock.
+// A Table is guarded by the lock of its projection.Runtime. zoneCache.mu and fences.mu are leaf locks.
 package schedule

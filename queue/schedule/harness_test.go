@@ -35,6 +35,11 @@ type harness struct {
 	topic  *metadata.Topic
 	image  *metadata.Image
 
+	version    metadata.MetadataVersion
+	second     *harness         // only the Stream of partition 1
+	leaders    schedule.Leaders // may be nil
+	confirmErr error
+
 	stream, state *projectiontest.Log
 	queues        *queue.Service
 	s             *schedule.Service
@@ -60,6 +65,10 @@ func run(t *testing.T, test func(*harness)) {
 			t: t, ctx: t.Context(), began: time.Now(), memory: budget.New(1 << 30), image: metadata.NewImage(nil),
 			stream: projectiontest.NewLog(), state: projectiontest.NewLog(),
 			epochs: map[ids.Offset]ids.LeaderEpoch{}, denied: map[string]bool{}, stop: func() {},
+		}
+		h.version, h.second = metadata.MetadataLatest, &harness{
+			t: t, ctx: h.ctx, began: h.began, stream: projectiontest.NewLog(), state: h.state,
+			epochs: map[ids.Offset]ids.LeaderEpoch{},
 		}
 		defer func() { h.stop() }()
 		h.changeTopic(func(*metadata.Topic) {})
@@ -88,7 +97,7 @@ func (h *harness) changeTopic(change func(*metadata.Topic)) {
 	change(&t)
 	b := metadata.NewBuilder(h.image)
 	b.ReplaceTopic(h.topic, &t)
-	b.SetMetadataVersion(metadata.MetadataLatest)
+	b.SetMetadataVersion(h.version)
 	h.topic, h.image = &t, b.Build(h.image.Version()+1)
 }
 
@@ -108,13 +117,21 @@ func (h *harness) open(state *projectiontest.Log) {
 		Host: host, Image: h.currentImage, Stream: func(*metadata.Topic, int32) (queue.Stream, error) { return h, nil },
 		Schedules: schedule.Options{
 			Image: h.currentImage, Memory: h.memory, CheckAuthor: h.checkAuthor,
-			Stream: func(*metadata.Topic) (schedule.Stream, error) { return h, nil },
+			Stream: func(_ *metadata.Topic, p int32) (schedule.Stream, error) { return []*harness{h, h.second}[p], nil },
+			Place:  place, Leaders: h.leaders,
 		},
 	})
 	h.s, h.stop = h.queues.Schedules(), func() { host.Close(h.ctx) }
 	host.Start()
 	host.TermChanged(h.topic.Shard(0).WithKind(ids.QueueLog))
 	synctest.Wait()
+}
+
+func place(_ *metadata.Topic, key []byte) int32 {
+	if key[0] == 'b' {
+		return 1
+	}
+	return 0
 }
 
 func (h *harness) start() {
@@ -160,9 +177,22 @@ func (h *harness) advance(d time.Duration) {
 
 func (h *harness) Term() *replica.Term                                        { return h.stream.Replica.Term() }
 func (*harness) KeepJobsFrom(ids.Offset) ids.Offset                           { return 0 }
-func (*harness) Confirm(context.Context) error                                { return nil }
+func (h *harness) Confirm(context.Context) error                              { return h.confirmErr }
 func (*harness) HasStateLog() bool                                            { return true }
 func (*harness) CheckSchemas(_, _ []byte, _ []recordbatch.RecordHeader) error { return nil }
+
+func (h *harness) OffsetSince(ctx context.Context, unixMs int64) (ids.Offset, error) {
+	first := h.Term().Bounds().End
+	err := h.Term().Scan(ctx, func(batch []byte) error {
+		h.eachRecord(batch, func(r *recordbatch.Record) {
+			if r.Timestamp >= unixMs {
+				first = min(first, ids.Offset(r.Offset))
+			}
+		})
+		return nil
+	})
+	return first, err
+}
 
 func (h *harness) EpochAt(offset ids.Offset) ids.LeaderEpoch {
 	h.mu.Lock()

@@ -122,7 +122,7 @@ func (t *Table) readPage(q PageQuery, denied denials) []byte {
 	if t.journal == nil {
 		t.journal = newJournal(t)
 	}
-	j, p := t.journal, Page{Topic: q.Topic, Complete: true, mark: t.mark}
+	j, p := t.journal, Page{Topic: q.Topic, Complete: true, mark: t.laneOf(0).mark}
 	j.noteDenials(denied)
 	if q.Since.Journal == j.idFor(q) && 0 <= q.Since.Version && q.Since.Version <= j.version {
 		p.Since = q.Since
@@ -139,8 +139,8 @@ func (t *Table) readPage(q PageQuery, denied denials) []byte {
 		e := pageEntry{kind: c.kind, name: c.name}
 		if s, ok := t.schedules.Get(c.name); ok {
 			e.def, e.progress = &stored{Definition: s.def.Definition}, s.progress
-			if q.Pauses {
-				e.def.pause = denied.pauseOf(s.def)
+			if e.def.pause = denied.pauseOf(s.def); !q.Pauses {
+				e.downgrade()
 			}
 		}
 		entries, p.Next.Version = e.encode(entries), version

@@ -36,7 +36,7 @@ type PageQuery struct {
 	Since Checkpoint
 	// MaxBytes is the size at which the page ends. With 0 it has no entries, but shows whether anything has changed.
 	MaxBytes int
-	// Pauses asks for the reasons why schedules are paused, which release 0.4.0 cannot decode.
+	// Pauses asks for the fields of metadata version 4, such as pauses and keys, which release 0.4.0 cannot decode.
 	Pauses bool
 }
 
@@ -71,7 +71,7 @@ type Page struct {
 	Next     Checkpoint  // what it has afterwards; zero if the topic has no schedules
 	Complete bool        // it then has all schedules
 
-	mark    ids.Offset // the schedules' progress covers the ticks below it
+	mark    ids.Offset // the schedules' progress covers the ticks below it in partition 0
 	entries []pageEntry
 }
 
@@ -90,6 +90,23 @@ const (
 	progressEntry
 	wholeEntry
 )
+
+// needsVersion4 reports whether e has a field that release 0.4.0 cannot decode.
+func (e *pageEntry) needsVersion4() bool {
+	return e.progress.isExtended() || e.def != nil && (e.def.pause != 0 || e.def.Key != "")
+}
+
+// downgrade removes those fields.
+func (e *pageEntry) downgrade() {
+	p := &e.progress
+	if e.def.pause.isManual() && p.nextMs != 0 {
+		p.nextMs, p.offset = maxAtMs, ids.NoOffset // the copy must not tick after a failover
+	}
+	if p.partition != 0 {
+		p.offset = ids.NoOffset // the copy would look for the tick in partition 0
+	}
+	p.partition, p.wall, e.def.pause, e.def.Key = 0, 0, 0, ""
+}
 
 func (e *pageEntry) encode(dst []byte) []byte {
 	dst = appendText(appendNumber(dst, int64(e.kind)), e.name)

@@ -15,15 +15,19 @@ type pause int64
 const (
 	// pausedForAuthor means that the author may not write on a mirror's source. Setting the schedule clears it.
 	pausedForAuthor pause = 1 << iota
+	// pausedManually is set by Pause, and cleared only by Resume.
+	pausedManually
 	firstUnknownPause
 )
+
+func (p pause) isManual() bool { return p&pausedManually != 0 }
 
 var errPausedOnSource = errcode.New(errcode.UnauthorizedTopic, "paused, because its author had lost access on the "+
 	"cluster that it was copied from: once the topic is writable, set the schedule again to take it over")
 
-// err returns nil if the set is empty.
+// err returns the reason that needs attention, which a manual pause does not.
 func (p pause) err() error {
-	if p == 0 {
+	if p&pausedForAuthor == 0 {
 		return nil
 	}
 	return errPausedOnSource

@@ -118,7 +118,6 @@ func TestCopyGetsPausesOnlyOnceItCanStoreThem(t *testing.T) {
 		h.becomeStandby()
 		h.setMetadataVersion(metadata.MetadataV3)
 		h.expectAfter(without, "ann", "bob")
-		h.expectAfter(with[:1], "ann", "bob")
 		_, err := h.applyPage(with[1])
 		h.equal("rejected for its version", metadata.IsNotFinalized(err), true)
 		h.wantPaused()

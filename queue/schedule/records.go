@@ -3,9 +3,11 @@ package schedule
 import (
 	"encoding/binary"
 	"errors"
+	"strconv"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // The first byte of a key in the state log. Package queue numbers its own types from 1. See FORMAT.md.
@@ -19,6 +21,7 @@ const (
 	flagHasAt = 1 << iota
 	flagCopied
 	flagPaused // since metadata version 4
+	flagKey    // likewise
 	firstUnknownFlag
 )
 
@@ -44,7 +47,16 @@ type progress struct {
 	// offset and epoch are those of the latest tick. offset is ids.NoOffset if the timing has had none.
 	offset ids.Offset
 	epoch  ids.LeaderEpoch
+
+	// These are 0 before metadata version 4.
+	partition int32 // of the latest tick, and of the next one
+	wall      int64 // see calendar.wallOf; 0 unless the next tick follows the wall clock of a zone
 }
+
+// extendedProgress starts a progress that has the fields of metadata version 4.
+const extendedProgress = -1
+
+func (p progress) isExtended() bool { return p.partition != 0 || p.wall != 0 }
 
 func appendNumber(dst []byte, n int64) []byte { return binary.AppendVarint(dst, n) }
 
@@ -71,6 +83,9 @@ func (d *stored) encode(dst []byte) []byte {
 	if d.pause != 0 {
 		flags |= flagPaused
 	}
+	if d.Key != "" {
+		flags |= flagKey
+	}
 	for _, n := range []int64{flags, d.Timing.AtMs, d.Timing.EveryMs} {
 		dst = appendNumber(dst, n)
 	}
@@ -84,10 +99,16 @@ func (d *stored) encode(dst []byte) []byte {
 	if d.pause != 0 {
 		dst = appendNumber(dst, int64(d.pause))
 	}
+	if d.Key != "" {
+		dst = appendText(dst, d.Key)
+	}
 	return dst
 }
 
 func (p progress) encode(dst []byte) []byte {
+	if p.isExtended() {
+		dst = appendNumber(appendNumber(appendNumber(dst, extendedProgress), int64(p.partition)), p.wall)
+	}
 	for _, n := range [...]int64{p.nextMs, p.lastMs, p.writtenMs, p.skipped, int64(p.offset), int64(p.epoch)} {
 		dst = appendNumber(dst, n)
 	}
@@ -147,16 +168,23 @@ func (d *decoder) definition(name string) *stored {
 	if flags&flagPaused != 0 {
 		reasons = pause(d.number(1, int64(firstUnknownPause-1)))
 	}
+	if flags&flagKey != 0 {
+		def.Key = d.text()
+	}
 	// The timing is checked only when it is used. A zone that this node lacks must not make the queues unavailable.
 	d.failed = d.failed || def.checkRecord() != nil
 	return &stored{Definition: def.owned(), author: author, copied: flags&flagCopied != 0, pause: reasons}
 }
 
-func (d *decoder) progress() progress {
-	return progress{
-		nextMs: d.number(0, maxTimeMs), lastMs: d.number(0, maxTimeMs), writtenMs: d.number(0, maxTimeMs),
-		skipped: d.number(0, maxNumber), offset: d.offset(), epoch: ids.LeaderEpoch(d.number(-1, 1<<31-1)),
+func (d *decoder) progress() (p progress) {
+	p.nextMs = d.number(extendedProgress, maxTimeMs)
+	if p.nextMs == extendedProgress {
+		p.partition, p.wall = int32(d.number(0, metadata.MaxPartitions-1)), d.number(0, maxAtMs/1000+daySeconds)
+		p.nextMs = d.number(0, maxTimeMs)
 	}
+	p.lastMs, p.writtenMs, p.skipped = d.number(0, maxTimeMs), d.number(0, maxTimeMs), d.number(0, maxNumber)
+	p.offset, p.epoch = d.offset(), ids.LeaderEpoch(d.number(-1, 1<<31-1))
+	return p
 }
 
 func (d *decoder) offset() ids.Offset { return ids.Offset(d.number(int64(ids.NoOffset), maxNumber)) }
@@ -164,15 +192,14 @@ func (d *decoder) offset() ids.Offset { return ids.Offset(d.number(int64(ids.NoO
 // Apply replays a record for which Owns is true. A nil value is a tombstone.
 func (t *Table) Apply(key, value []byte) error {
 	kind, name, d := key[0], string(key[1:]), decoder{rest: value}
-	if hasName := kind != markRecord; hasName != (CheckName(name) == nil) || !hasName && name != "" {
+	if kind == markRecord {
+		return t.applyMark(name, value)
+	}
+	if CheckName(name) != nil {
 		return errInvalidRecord
 	}
 	s, _ := t.schedules.Get(name)
 	switch {
-	case kind == markRecord && value == nil:
-		t.mark = ids.NoOffset
-	case kind == markRecord:
-		t.mark = d.offset()
 	case value == nil && s != nil:
 		t.forget(s) // both records are deleted in one batch
 	case value == nil:
@@ -187,6 +214,30 @@ func (t *Table) Apply(key, value []byte) error {
 		return errInvalidRecord
 	}
 	return nil
+}
+
+func (t *Table) applyMark(name string, value []byte) error {
+	partition, _ := strconv.Atoi(name)
+	if partition < 0 || partition >= metadata.MaxPartitions || name != markName(int32(partition)) {
+		return errInvalidRecord
+	}
+	d, mark := decoder{rest: value}, ids.NoOffset
+	if value != nil {
+		mark = d.offset()
+	}
+	if !d.done() {
+		return errInvalidRecord
+	}
+	t.laneOf(int32(partition)).mark = mark
+	return nil
+}
+
+// markName returns the name in the key of a partition's mark.
+func markName(partition int32) string {
+	if partition == 0 {
+		return ""
+	}
+	return strconv.Itoa(int(partition))
 }
 
 func (t *Table) put(kind byte, name string, value []byte) {
@@ -204,7 +255,7 @@ func (t *Table) putDefinition(s *schedule, d *stored) {
 
 // putProgress stores p, and sets the timer of s.
 func (t *Table) putProgress(s *schedule, p progress) {
-	s.progress, s.hasProgress = p, true
+	s.progress, s.hasProgress, s.rezonedMs = p, true, 0
 	t.value = p.encode(t.value[:0])
 	t.put(progressRecord, s.name, t.value)
 	t.journal.noteProgress(s)
@@ -222,14 +273,14 @@ func (t *Table) delete(s *schedule) {
 	}
 }
 
-func (t *Table) putMark(offset ids.Offset) {
-	if offset == t.mark {
+func (t *Table) putMark(l *lane, offset ids.Offset) {
+	if offset == l.mark {
 		return
 	}
-	t.mark = offset
+	l.mark = offset
 	if offset == ids.NoOffset {
-		t.put(markRecord, "", nil)
+		t.put(markRecord, markName(l.partition), nil)
 	} else {
-		t.put(markRecord, "", appendNumber(nil, int64(offset)))
+		t.put(markRecord, markName(l.partition), appendNumber(nil, int64(offset)))
 	}
 }

@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -23,7 +24,10 @@ var (
 )
 
 func newReplayTable() *Table {
-	s := New(Options{Stream: func(*metadata.Topic) (Stream, error) { return nil, nil }}, nil) //nolint:nilnil // unused
+	s := New(Options{
+		Stream: func(*metadata.Topic, int32) (Stream, error) { return nil, nil }, //nolint:nilnil // unused
+		Image:  func() *metadata.Image { return metadata.NewImage(nil) },
+	}, nil)
 	t, _ := s.NewTable(new(metadata.Topic))
 	return t
 }
@@ -45,7 +49,7 @@ func TestRecordFormats(t *testing.T) {
 		}
 	}
 	s, _ := table.schedules.Get("name")
-	testutil.ExpectDecoded(t, []any{pinnedDefinition, pinnedProgress, ids.Offset(900)}, []any{s.def, s.progress, table.mark}, nil)
+	testutil.ExpectDecoded(t, []any{pinnedDefinition, pinnedProgress, ids.Offset(900)}, []any{s.def, s.progress, table.laneOf(0).mark}, nil)
 }
 
 func TestFormatOfAPause(t *testing.T) {
@@ -54,6 +58,18 @@ func TestFormatOfAPause(t *testing.T) {
 	err := table.Apply(testutil.RecordFixture(t, "definition-paused", []byte("\x40name"), want.encode(nil)))
 	s, _ := table.schedules.Get("name")
 	testutil.ExpectDecoded(t, &want, s.def, err)
+}
+
+func TestFormatsOfAKeyedSchedule(t *testing.T) {
+	def, p, table := *pinnedDefinition, pinnedProgress, newReplayTable()
+	def.Key, def.pause, p.partition, p.wall = "key", pausedManually, 9, 1_800_000_010
+	err := errors.Join(
+		table.Apply(testutil.RecordFixture(t, "definition-keyed", []byte("\x40name"), def.encode(nil))),
+		table.Apply(testutil.RecordFixture(t, "progress-extended", []byte("\x41name"), p.encode(nil))),
+		table.Apply(testutil.RecordFixture(t, "mark-of-a-partition", []byte("\x42"+markName(12)), appendNumber(nil, 900))),
+	)
+	s, _ := table.schedules.Get("name")
+	testutil.ExpectDecoded(t, []any{&def, p, ids.Offset(900)}, []any{s.def, s.progress, table.laneOf(12).mark}, err)
 }
 
 func TestInvalidRecordIsRejected(t *testing.T) {
@@ -67,13 +83,16 @@ func TestInvalidRecordIsRejected(t *testing.T) {
 		key   string
 		value []byte
 	}{
-		"no name":           {"\x41", pinnedProgress.encode(nil)},
-		"a mark with one":   {"\x42\xff", []byte{2}},
-		"a negative time":   {"\x41a", progress{nextMs: -1}.encode(nil)},
-		"an unknown flag":   {"\x40a", append([]byte{16}, pinnedDefinition.encode(nil)[1:]...)},
-		"an unknown pause":  {"\x40a", (&stored{pause: firstUnknownPause}).encode(nil)},
-		"a cut string":      {"\x40a", []byte{0, 0, 0, 4, 'c'}},
-		"a reserved header": {"\x40a", reserved.encode(nil)},
+		"no name":              {"\x41", pinnedProgress.encode(nil)},
+		"a mark with one":      {"\x42\xff", []byte{2}},
+		"a padded partition":   {"\x4201", []byte{2}},
+		"a negative partition": {"\x42-1", []byte{2}},
+		"a huge partition":     {"\x421000000", []byte{2}},
+		"a negative time":      {"\x41a", progress{nextMs: -2}.encode(nil)},
+		"an unknown flag":      {"\x40a", append([]byte{32}, pinnedDefinition.encode(nil)[1:]...)},
+		"an unknown pause":     {"\x40a", (&stored{pause: firstUnknownPause}).encode(nil)},
+		"a cut string":         {"\x40a", []byte{0, 0, 0, 4, 'c'}},
+		"a reserved header":    {"\x40a", reserved.encode(nil)},
 	} {
 		if newReplayTable().Apply([]byte(r.key), r.value) == nil {
 			t.Errorf("accepted %s", name)
@@ -103,10 +122,13 @@ func FuzzApply(f *testing.F) {
 	f.Add([]byte("\x40name"), (&stored{pause: pausedForAuthor}).encode(nil))
 	f.Add([]byte("\x41name"), pinnedProgress.encode(nil))
 	f.Add([]byte("\x42"), []byte{2})
+	f.Add([]byte("\x427"), []byte{2})
+	f.Add([]byte("\x40name"), (&stored{Key: "key"}).encode(nil))
+	f.Add([]byte("\x41name"), progress{partition: 1, wall: 2}.encode(nil))
 	f.Fuzz(func(t *testing.T, key, value []byte) {
 		table := newReplayTable()
 		if Owns(key) && table.Apply(key, value) == nil {
-			if err := table.Apply(key, nil); err != nil || table.schedules.Len() != 0 || table.mark != ids.NoOffset {
+			if err := table.Apply(key, nil); err != nil || table.schedules.Len() != 0 || table.laneOf(0).mark != ids.NoOffset {
 				t.Errorf("tombstone: %v", err)
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -31,15 +32,19 @@ type Info struct {
 	Author     string // the principal; empty if it is unknown
 	// NextMs is the due time of the next tick, or 0 if the schedule is done. LastMs is that of the latest, or 0.
 	NextMs, LastMs int64
-	// LastOffset is that of the latest tick in partition 0, or ids.NoOffset if the current timing has had none.
+	// UpcomingMs has the next few times, and is set only by Put and Get. It is empty during a pause.
+	UpcomingMs []int64
+	// LastOffset is that of the latest tick, or ids.NoOffset if the current timing has had none in Partition.
 	LastOffset ids.Offset
+	Partition  int32  // of the ticks
+	Paused     bool   // by the action Pause; NextMs can then be in the past
 	Skipped    int64  // the times that got no tick of their own, because an earlier tick was late
 	Problem    string // why the schedule cannot write; it names a remedy
 }
 
 // Bytes returns the approximate size of i.
 func (i *Info) Bytes() int {
-	const fixedBytes = 256
+	const fixedBytes = 384
 	return fixedBytes + i.Definition.maxTickBytes() + len(i.Definition.Timing.Cron) + len(i.Author)
 }
 
@@ -54,7 +59,18 @@ func CheckAvailable(t *metadata.Topic) error {
 // Validate returns the error with which Put would reject d as a new schedule of any topic. It names the field.
 func (d *Definition) Validate(nowMs int64) error {
 	_, err := d.firstTick(nowMs)
-	return cmp.Or(d.checkRecord(), err)
+	return cmp.Or(d.checkRequest(), err)
+}
+
+// withUpcoming returns i with UpcomingMs.
+func (i Info) withUpcoming(nowMs int64) Info {
+	const count = 3
+	series, err := i.Definition.Timing.compile()
+	for ms := i.NextMs; err == nil && !i.Paused && ms != 0 && len(i.UpcomingMs) < count; {
+		i.UpcomingMs = append(i.UpcomingMs, ms)
+		ms, _ = series.after(ms, max(ms, nowMs))
+	}
+	return i
 }
 
 func (d *Definition) firstTick(nowMs int64) (int64, error) {
@@ -73,13 +89,14 @@ func (d *Definition) firstTick(nowMs int64) (int64, error) {
 }
 
 // Put creates or replaces a schedule, and returns after the commit. If its timing is unchanged, so is its next tick.
-// No tick of the previous definition is written after Put returns. The caller must authorize the request.
+// It does not end a Pause. No tick of the previous definition is written after Put returns. The caller must authorize
+// the request.
 //
 // It fails with InvalidRequest for an invalid definition, with LimitExceeded, and while a mirror copies the topic.
 func (s *Service) Put(ctx context.Context, t *metadata.Topic, def *Definition, by Author) (Info, error) {
 	// Only a new timing must have a tick to come. A single tick that is long overdue can still be repaired or taken over.
-	_, timingErr := def.Timing.normalized().compile()
-	if err := cmp.Or(CheckAvailable(t), t.CheckWritable(), def.checkRecord(), timingErr); err != nil {
+	err := cmp.Or(CheckAvailable(t), t.CheckWritable(), def.checkRequest(), def.CheckVersion(s.opts.Image()))
+	if err != nil {
 		return Info{}, err
 	}
 	d := &stored{Definition: def.owned(), author: by}
@@ -87,19 +104,36 @@ func (s *Service) Put(ctx context.Context, t *metadata.Topic, def *Definition, b
 		return Info{}, err
 	}
 	var info described
-	err := s.change(ctx, t, d.Name, func(table *Table, old *schedule) error {
-		current, err := table.set(old, d)
+	isRepeat := func(old *schedule) bool { return old.def.equals(s.successor(old, d)) }
+	err = s.change(ctx, t, d.Name, isRepeat, func(table *Table, old *schedule) error {
+		current, err := table.set(old, s.successor(old, d))
 		if err == nil {
 			info = table.describe(current)
 		}
 		return err
 	})
-	return info.Info, err
+	return info.withUpcoming(s.nowMs()), err
 }
+
+// successor returns the definition that a request for d stores in place of old, which may be nil.
+func (s *Service) successor(old *schedule, d *stored) *stored {
+	next := *d
+	if old != nil {
+		next.pause = old.def.pause & pausedManually // an application sets its schedules at each start
+	}
+	// The readers of a schedule without a key may expect its ticks in partition 0.
+	keepsPartition0 := old != nil && old.def.Key == "" || !s.storesVersion4()
+	if next.Key == "" && !keepsPartition0 {
+		next.Key = next.Name
+	}
+	return &next
+}
+
+func (d *stored) equals(o *stored) bool { return bytes.Equal(d.encode(nil), o.encode(nil)) }
 
 // checkTick returns the error with which the topic would reject a tick of d.
 func (s *Service) checkTick(t *metadata.Topic, d *stored) error {
-	stream, err := s.opts.Stream(t)
+	stream, err := s.opts.Stream(t, 0)
 	if err != nil {
 		return err
 	}
@@ -112,7 +146,7 @@ func (s *Service) checkTick(t *metadata.Topic, d *stored) error {
 	case len(batch) > int(t.Config.MaxMessageBytes):
 		err = recordbatch.ErrTooLarge
 	default:
-		err = stream.CheckSchemas([]byte(d.Name), d.Value, d.Headers)
+		err = stream.CheckSchemas(d.tickKey(), d.Value, d.Headers)
 	}
 	if err != nil {
 		return errcode.New(errcode.Of(err), describeProblem(err))
@@ -131,10 +165,11 @@ func (t *Table) set(old *schedule, d *stored) (*schedule, error) {
 	}
 	if old != nil && old.def.Timing == d.Timing {
 		// Applications repeat the request at each start, which should cost no write.
-		if !bytes.Equal(old.def.encode(nil), d.encode(nil)) {
+		if !old.def.equals(d) {
 			t.putDefinition(old, d)
 			t.setProblem(old, "")
 			t.setTimer(old) // a tick that is waiting for its retry may succeed now
+			t.replan(old, t.currentTopic())
 		}
 		return old, nil
 	}
@@ -145,9 +180,9 @@ func (t *Table) set(old *schedule, d *stored) (*schedule, error) {
 	s := t.ensure(d.Name)
 	p := s.progress
 	// Without the offset, a load cannot make a tick of the old timing due again.
-	p.nextMs, p.offset = firstMs, ids.NoOffset
+	p.nextMs, p.offset, p.partition = firstMs, ids.NoOffset, t.s.partitionOf(t.currentTopic(), &d.Definition)
 	t.putDefinition(s, d)
-	t.putProgress(s, p)
+	t.putNextTick(s, p)
 	return s, nil
 }
 
@@ -160,7 +195,8 @@ func (s *Service) Delete(ctx context.Context, t *metadata.Topic, name string) (e
 	if ok, err := s.hasTable(ctx, t); !ok {
 		return false, err
 	}
-	err := s.change(ctx, t, name, func(table *Table, old *schedule) error {
+	isRepeat := func(*schedule) bool { return false }
+	err := s.change(ctx, t, name, isRepeat, func(table *Table, old *schedule) error {
 		if existed = old != nil; existed {
 			table.delete(old)
 		}
@@ -169,9 +205,11 @@ func (s *Service) Delete(ctx context.Context, t *metadata.Topic, name string) (e
 	return existed, err
 }
 
-// change calls apply with a schedule, or with nil if there is none, once no tick of it can be in flight.
+// change calls apply with a schedule, or with nil if there is none, once no tick of it can be in flight. It does not
+// wait if isRepeat reports that apply will change nothing.
 func (s *Service) change(
-	ctx context.Context, t *metadata.Topic, name string, apply func(*Table, *schedule) error,
+	ctx context.Context, t *metadata.Topic, name string, isRepeat func(*schedule) bool,
+	apply func(*Table, *schedule) error,
 ) error {
 	for {
 		var stepEnded <-chan struct{}
@@ -181,7 +219,7 @@ func (s *Service) change(
 			}
 			old, _ := table.schedules.Get(name)
 			// A search identifies a tick by its name and time, so it needs the definitions that have written them.
-			if table.mustSearch || old != nil && old.inFlight {
+			if old != nil && (old.inFlight || old.lane.mustSearch) && !isRepeat(old) {
 				stepEnded = table.stepEnded.Next()
 				return nil
 			}
@@ -218,7 +256,7 @@ func (s *Service) commit(ctx context.Context, t *metadata.Topic, request func(*T
 
 // hasTable reports whether the topic can have schedules stored. Most have no state log, and a load would create one.
 func (s *Service) hasTable(ctx context.Context, t *metadata.Topic) (bool, error) {
-	stream, err := s.opts.Stream(t)
+	stream, err := s.opts.Stream(t, 0)
 	switch {
 	case err != nil:
 		return false, err
@@ -237,12 +275,16 @@ type described struct {
 
 func (t *Table) describe(s *schedule) described {
 	p, problem := s.progress, t.problems[s]
+	isLate := p.nextMs != 0 && s.dueMs() <= t.s.nowMs() && !s.def.pause.isManual()
+	if problem == "" && isLate && p.partition != 0 && s.lane.problem != "" {
+		problem = fmt.Sprintf("partition %d is unavailable; see felixctl cluster status: %s", p.partition, s.lane.problem)
+	}
 	if !t.writable && p.nextMs != 0 {
 		problem = "a mirror copies the schedule, which ticks here only after felixctl mirror promote or failover"
 	}
 	return described{Info{
-		Definition: s.def.Definition, Author: s.def.author.Principal, NextMs: p.nextMs, LastMs: p.lastMs,
-		LastOffset: p.offset, Skipped: p.skipped, Problem: problem,
+		Definition: s.def.Definition, Author: s.def.author.Principal, NextMs: s.dueMs(), LastMs: p.lastMs,
+		LastOffset: p.offset, Partition: p.partition, Paused: s.def.pause.isManual(), Skipped: p.skipped, Problem: problem,
 	}, s.def.author.Access, s.def.pause}
 }
 
@@ -258,7 +300,7 @@ func (s *Service) Get(ctx context.Context, t *metadata.Topic, name string) (Info
 	case len(list) == 0 || list[0].Definition.Name != name:
 		return Info{}, ErrNotFound
 	}
-	return list[0], nil
+	return list[0].withUpcoming(s.nowMs()), nil
 }
 
 // List returns up to limit schedules from a name on, sorted by the bytes of their names, within MaxListed and

@@ -17,10 +17,12 @@ import (
 	"github.com/felixlog/felix/replica"
 )
 
-// Stream is partition 0 of a topic, during one term of this node.
+// Stream is a partition of a topic, during one term of this node.
 type Stream interface {
 	Term() *replica.Term
 	EpochAt(ids.Offset) ids.LeaderEpoch
+	// OffsetSince returns the first offset whose timestamp is at least unixMs, or the end of the committed records.
+	OffsetSince(ctx context.Context, unixMs int64) (ids.Offset, error)
 	// Confirm blocks until the leadership is confirmed.
 	Confirm(context.Context) error
 	// HasStateLog reports whether the partition has a queue state log.
@@ -40,11 +42,15 @@ type Host interface {
 	EachLoaded(visit func(*Table))
 }
 
-// Options configures a Service. Stream and Image are required.
+// Options configures a Service. Stream and Image are required, and so is Place for a topic with several partitions.
 type Options struct {
-	// Stream returns partition 0 of a topic if this node leads it, and opens it if necessary.
-	Stream func(*metadata.Topic) (Stream, error)
+	// Stream returns a partition if this node leads it, and opens it if necessary.
+	Stream func(t *metadata.Topic, partition int32) (Stream, error)
 	Image  func() *metadata.Image
+	// Place returns the partition of a key.
+	Place func(t *metadata.Topic, key []byte) int32
+	// Leaders reaches the partitions after the first. The default is the Service, which reaches those of this node.
+	Leaders Leaders
 	// CheckAuthor fails while the author with the given Author.Access may not write to a topic. It may be nil.
 	CheckAuthor func(m *metadata.Image, t *metadata.Topic, access string) error
 
@@ -59,6 +65,7 @@ type Service struct {
 	opts    Options
 	host    Host
 	metrics *metrics
+	fences  fences
 
 	mu      sync.Mutex // a leaf lock
 	queued  []func(context.Context)
@@ -73,7 +80,7 @@ func New(opts Options, host Host) *Service {
 		opts.Now = time.Now
 	}
 	s := &Service{opts: opts, host: host}
-	s.metrics = newMetrics(s)
+	s.metrics, s.fences.byShard = newMetrics(s), map[ids.ShardID]*fence{}
 	return s
 }
 
@@ -82,6 +89,7 @@ func (s *Service) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	tasks.Go(func() { await.Every(ctx, warningLogInterval, s.logWarnings) })
+	tasks.Go(func() { await.Every(ctx, time.Minute, s.fences.sweep) })
 	for {
 		s.mu.Lock()
 		queued, started := s.queued, s.started.Next()
@@ -104,6 +112,19 @@ func (s *Service) startTask(task func(context.Context)) {
 	defer s.mu.Unlock()
 	s.queued = append(s.queued, task)
 	s.started.Broadcast()
+}
+
+// leaderOf returns the way to a partition of a topic whose table this node has.
+func (s *Service) leaderOf(partition int32) Leaders {
+	if partition == 0 || s.opts.Leaders == nil {
+		return s
+	}
+	return s.opts.Leaders
+}
+
+// storesVersion4 reports whether all nodes can read the fields that metadata version 4 has added.
+func (s *Service) storesVersion4() bool {
+	return s.opts.Image().MetadataVersion() >= metadata.MetadataV4
 }
 
 func (s *Service) nowMs() int64 { return s.opts.Now().UnixMilli() }

@@ -114,7 +114,7 @@ func (s *Service) failures() (failing, unchecked []failure) {
 }
 
 // countPauses counts the paused schedules by their reason, and the running ones whose author cannot be checked. It
-// ignores those without a next tick.
+// ignores those without a next tick, and those that were paused on purpose.
 func (t *Table) countPauses(denied denials) (paused map[string]int, unchecked failure) {
 	checked := 0
 	for _, n := range t.accesses {
@@ -126,7 +126,7 @@ func (t *Table) countPauses(denied denials) (paused map[string]int, unchecked fa
 	paused = map[string]int{}
 	t.schedules.Scan(func(name string, s *schedule) bool {
 		switch err := cmp.Or(s.def.pause.err(), denied[s.def.author.Access]); {
-		case s.progress.nextMs == 0:
+		case s.progress.nextMs == 0, s.def.pause.isManual():
 		case err != nil:
 			paused[errcode.ClientMessage(err)]++
 		case s.def.author.Access != "":

@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -18,7 +19,7 @@ import (
 
 // Approximate memory in bytes, beside the texts.
 const (
-	scheduleBytes = 640 // including its entries in a journal
+	scheduleBytes = 720 // including its entries in a lane and a journal
 	headerBytes   = 64
 )
 
@@ -28,7 +29,10 @@ type schedule struct {
 	def         *stored // nil only during the replay
 	progress    progress
 	hasProgress bool // false only during the replay
+	// rezonedMs replaces progress.nextMs if this node has other rules for the zone than the one that has stored that.
+	rezonedMs int64
 
+	lane     *lane                    // nil during the replay, and after the deletion
 	timer    deadline.Entry[schedule] // for the next tick, its retry, or the end of a schedule that is done
 	inFlight bool                     // the task is writing its tick
 	// alone gives the tick a batch of its own, because the topic has rejected the contents of its batch.
@@ -38,42 +42,42 @@ type schedule struct {
 	listedIn uint64 // see copyState.pass
 }
 
+// dueMs returns the time of the next tick, or 0.
+func (s *schedule) dueMs() int64 { return cmp.Or(s.rezonedMs, s.progress.nextMs) }
+
 // Table holds the schedules of one topic. Its exported methods are those of a projection.Machine, with the same rules.
 type Table struct {
 	s      *Service
 	topic  *metadata.Topic // as of the load; its config may be outdated
-	stream Stream
-	tx     *projection.Tx // nil during the replay
+	noted  *metadata.Topic // see noteLeaders
+	stream Stream          // partition 0
+	tx     *projection.Tx  // nil during the replay
 
 	schedules sorted.Map[string, *schedule]
-	timers    deadline.Queue[schedule] // by the cluster's clock
-	problems  map[*schedule]string     // why the latest attempt to write a tick has failed
-	accesses  map[string]int           // the number of schedules for each Author.Access that is not empty
+	lanes     map[int32]*lane      // by partition
+	wakes     deadline.Queue[lane] // by the cluster's clock
+	problems  map[*schedule]string // why the latest attempt to write a tick has failed
+	accesses  map[string]int       // the number of schedules for each Author.Access that is not empty
 
-	// mark is the stream offset from which there can be ticks whose progress is not stored, or ids.NoOffset.
-	mark ids.Offset
-	// mustSearch is set while it is unknown which ticks the stream has from mark on.
-	mustSearch bool
 	// writable is false until activate has run, which waits for the end of a mirror's copy.
 	writable  bool
-	hasTask   bool
 	stepEnded await.Signal
-	resumeAt  time.Time // no step starts before this; see finish
 
 	journal *journal // nil unless a mirror reads the table
 	copy    copyState
 
+	timings    compiler
 	key, value []byte // scratch space
 }
 
 // NewTable returns an empty table for partition 0 of a topic. It may block.
 func (s *Service) NewTable(topic *metadata.Topic) (*Table, error) {
-	stream, err := s.opts.Stream(topic)
+	stream, err := s.opts.Stream(topic, 0)
 	if err != nil {
 		return nil, err
 	}
 	return &Table{
-		s: s, topic: topic, stream: stream, schedules: sorted.NewMap[string, *schedule](), mark: ids.NoOffset,
+		s: s, topic: topic, stream: stream, schedules: sorted.NewMap[string, *schedule](), lanes: map[int32]*lane{},
 		problems: map[*schedule]string{}, accesses: map[string]int{},
 	}, nil
 }
@@ -84,8 +88,8 @@ func (t *Table) accountOf(user string) *budget.Budget {
 
 func (d *stored) memoryBytes() int64 {
 	a := &d.author
-	return int64(scheduleBytes + len(d.Name) + len(d.Timing.Cron) + len(d.Timing.TimeZone) + d.recordBytes() +
-		headerBytes*len(d.Headers) + len(a.Principal) + len(a.User) + len(a.Access))
+	return int64(scheduleBytes + len(d.Name) + len(d.Key) + len(d.Timing.Cron) + len(d.Timing.TimeZone) +
+		d.recordBytes() + headerBytes*len(d.Headers) + len(a.Principal) + len(a.User) + len(a.Access))
 }
 
 func (t *Table) ensure(name string) *schedule {
@@ -117,7 +121,7 @@ func (t *Table) define(s *schedule, d *stored) {
 
 func (t *Table) forget(s *schedule) {
 	t.define(s, nil)
-	t.timers.Remove(&s.timer)
+	t.leaveLane(s)
 	t.schedules.Delete(s.name)
 	delete(t.problems, s)
 }
@@ -143,12 +147,36 @@ func (t *Table) setProblem(s *schedule, problem string) {
 	}
 }
 
-func (t *Table) setTimer(s *schedule) {
-	atMs := s.progress.nextMs
-	if atMs == 0 {
-		atMs = s.progress.writtenMs + keepDoneMs + 1
+// putNextTick stores p with the wall-clock time of its next tick, by this node's rules for the zone.
+func (t *Table) putNextTick(s *schedule, p progress) {
+	p.wall = 0
+	if c, ok := t.wallCalendar(s); ok && p.nextMs != 0 && t.s.storesVersion4() {
+		p.wall = c.wallOf(p.nextMs / 1000)
 	}
-	t.timers.Set(s, &s.timer, time.UnixMilli(atMs))
+	t.putProgress(s, p)
+}
+
+// applyZoneRules moves the next tick of s to where this node's rules have its wall-clock time. At the stored time, the
+// tick would be early or late, and an early one would be followed by a second one for the same wall-clock time.
+func (t *Table) applyZoneRules(s *schedule) {
+	p := s.progress
+	if p.wall == 0 {
+		return
+	}
+	if c, ok := t.wallCalendar(s); ok && c.wallOf(p.nextMs/1000) != p.wall {
+		s.rezonedMs = max(1000*c.atWall(p.wall), p.lastMs+1) // the due times of a schedule increase
+		t.setTimer(s)
+	}
+}
+
+// wallCalendar returns the calendar of s, if its ticks follow the wall clock of a zone whose rules can change.
+func (t *Table) wallCalendar(s *schedule) (calendar, bool) {
+	if timing := s.def.Timing; timing.Cron == "" || timing.TimeZone == "UTC" {
+		return calendar{}, false
+	}
+	series, _ := t.timings.compile(s.def.Timing) // the tick reports an error
+	c, ok := series.(calendar)
+	return c, ok && c.followsWallClock()
 }
 
 // currentTopic returns the topic in the latest metadata.
@@ -174,7 +202,7 @@ func (t *Table) Start(tx *projection.Tx) {
 			if series, err := s.def.Timing.compile(); err == nil {
 				nextMs = series.first(nextMs)
 			}
-			t.putProgress(s, progress{nextMs: nextMs, offset: ids.NoOffset})
+			t.putNextTick(s, progress{nextMs: nextMs, offset: ids.NoOffset})
 			tx.Split()
 		default:
 			t.setTimer(s)
@@ -189,70 +217,36 @@ func (t *Table) logFields(s *schedule) []zap.Field {
 	}
 }
 
-// Maintain starts the ticks if the topic has become writable. Call it every few seconds.
+// Maintain starts the ticks if the topic has become writable, and notices new leaders of its partitions. Call it every
+// few seconds.
 func (t *Table) Maintain() {
-	if t.writable {
-		return
-	}
-	if topic := t.currentTopic(); !topic.ReadOnly() {
+	switch topic := t.currentTopic(); {
+	case t.writable:
+		t.noteLeaders(topic)
+	case !topic.ReadOnly():
 		t.activate(topic)
-	}
-}
-
-// activate reconciles the progress with the stream, once only this leader writes to that.
-func (t *Table) activate(topic *metadata.Topic) {
-	t.writable, t.mustSearch = true, t.mark != ids.NoOffset
-	dropsCopies := topic.Mirror != nil && topic.Mirror.NoSchedules
-	end := t.stream.Term().Bounds().End
-	var timings compiler
-	for _, s := range t.schedules.Values() {
-		p := s.progress
-		if dropsCopies && s.def.copied {
-			t.delete(s)
-			continue
-		}
-		if p.offset == ids.NoOffset {
-			continue
-		}
-		// The stream and the state log are synced and copied independently, so the stream can lack the latest tick.
-		// A record that has taken its offset always has another, known epoch.
-		epoch := t.stream.EpochAt(p.offset)
-		replaced := epoch != p.epoch && epoch != ids.NoEpoch && p.epoch != ids.NoEpoch
-		if p.offset < end && !replaced {
-			continue
-		}
-		// The times that this tick has skipped will be counted again.
-		if series, err := timings.compile(s.def.Timing); err == nil && p.nextMs > p.lastMs {
-			_, skipped := series.after(p.lastMs, p.nextMs-1)
-			p.skipped = max(p.skipped-skipped, 0)
-		}
-		t.putProgress(s, progress{nextMs: p.lastMs, skipped: p.skipped, offset: ids.NoOffset})
-		t.tx.Split()
 	}
 }
 
 // Deadline returns when Tick is next due, by the runtime's clock, or the zero time.
 func (t *Table) Deadline() time.Time {
-	next := t.timers.Next()
-	switch {
-	case !t.writable || t.hasTask:
+	next := t.wakes.Next()
+	if !t.writable || next.IsZero() {
 		return time.Time{}
-	case t.mustSearch:
-		return t.tx.Now()
-	case next.IsZero():
-		return next
-	case next.Before(t.resumeAt):
-		next = t.resumeAt
 	}
 	return t.tx.Now().Add(next.Sub(t.s.opts.Now()))
 }
 
-// Tick starts the task that writes the ticks, if one is due.
+// Tick starts the tasks of the lanes that have something to do.
 func (t *Table) Tick() {
-	if at := t.Deadline(); !at.IsZero() && !at.After(t.tx.Now()) {
-		t.hasTask = true
+	if !t.writable || t.wakes.Next().IsZero() {
+		return
+	}
+	now := t.s.opts.Now()
+	for l := t.wakes.PopExpired(now); l != nil; l = t.wakes.PopExpired(now) {
+		l.hasTask = true
 		// If the service is not running yet, it starts the task when it is.
-		t.s.startTask(func(ctx context.Context) { (&writer{t: t}).run(ctx) })
+		t.s.startTask(func(ctx context.Context) { (&writer{t: t, lane: l}).run(ctx) })
 	}
 }
 

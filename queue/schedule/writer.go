@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -41,79 +42,96 @@ type tick struct {
 	quiet bool
 }
 
-// writer is the task that writes a table's ticks. It takes steps until none is due.
+// writer is the task that writes the ticks of a lane. It takes steps until none is due.
 type writer struct {
 	t       *Table
+	lane    *lane
 	timings compiler
 }
+
+func (w *writer) shard() ids.ShardID { return w.t.topic.Shard(w.lane.partition) }
+
+func (w *writer) leader() Leaders { return w.t.s.leaderOf(w.lane.partition) }
 
 func (w *writer) run(ctx context.Context) {
 	// An error means that the table is no longer in use. Its successor continues at the stored mark.
 	for ctx.Err() == nil {
-		ticks, mustSearch, err := w.takeDue()
-		switch {
-		case err != nil:
-		case mustSearch:
-			err = w.search(ctx)
-		case len(ticks) == 0:
-			return
-		default:
-			err = w.step(ctx, ticks)
-		}
-		if err != nil {
+		var work func(context.Context) error
+		if err := w.t.update(func() { work = w.nextWork() }); err != nil || work == nil || work(ctx) != nil {
 			return
 		}
 	}
 }
 
-// takeDue returns the ticks of the next step. If there is nothing to do, it ends the task.
-func (w *writer) takeDue() (ticks []tick, mustSearch bool, _ error) {
-	t := w.t
-	err := t.update(func() {
-		if mustSearch = t.mustSearch; mustSearch {
-			return
+// nextWork returns what to do without the lock. If there is nothing, it ends the task.
+func (w *writer) nextWork() func(context.Context) error {
+	t, l, now, topic := w.t, w.lane, w.t.s.opts.Now(), w.t.currentTopic()
+	t.noteLeaders(topic) // a new tick would hide the loss of the previous one
+	switch {
+	case now.Before(l.retryAt) && (l.mustVerify || l.mustSearch):
+	case l.mustVerify: // first, because the search may find a tick that this makes due again
+		return w.verify
+	case l.mustSearch:
+		return w.search
+	default:
+		if ticks := w.takeDue(topic, now); len(ticks) > 0 {
+			return func(ctx context.Context) error { return w.step(ctx, ticks) }
 		}
-		now := t.s.opts.Now()
-		for n, bytes := 0, 0; n < maxStepTicks && bytes < maxStepBytes && !now.Before(t.resumeAt); n++ {
-			s := t.timers.PopExpired(now)
-			if s == nil {
-				break
-			}
-			if s.progress.nextMs == 0 {
-				t.delete(s)
-				continue
-			}
+	}
+	l.hasTask = false
+	t.setWake(l)
+	return nil
+}
+
+// takeDue returns the ticks of the next step.
+func (w *writer) takeDue(topic *metadata.Topic, now time.Time) (ticks []tick) {
+	t, l := w.t, w.lane
+	for n, bytes := 0, 0; n < maxStepTicks && bytes < maxStepBytes && !now.Before(l.resumeAt); n++ {
+		switch s := l.timers.PopExpired(now); {
+		case s == nil:
+			return ticks
+		case s.progress.nextMs == 0:
+			t.delete(s)
+		case t.replan(s, topic): // this has set its timer again
+			t.tx.Split()
+		default:
 			s.inFlight = true
 			ticks = append(ticks, tick{s: s, def: s.def, dueMs: s.progress.nextMs, alone: s.alone})
 			bytes += s.def.maxTickBytes()
 		}
-		t.hasTask = len(ticks) > 0
-	})
-	return ticks, mustSearch, err
+	}
+	return ticks
 }
 
 // step writes ticks, and stores their progress.
 func (w *writer) step(ctx context.Context, ticks []tick) error {
-	t := w.t
+	t, l := w.t, w.lane
 	batches := w.plan(ticks)
+	var opened Opened
+	var startErr error
 	if len(batches) > 0 {
-		// The mark must be committed before any tick, or the next leader would not look for them. This also commits the
-		// definitions, so that no tick comes from a request that then fails.
-		committed, err := t.commit(func() { t.putMark(t.stream.Term().Bounds().End) })
+		opened, startErr = w.leader().Open(ctx, w.shard())
+	}
+	if len(batches) > 0 && startErr == nil {
+		// The mark must be committed before any tick, or the next leader would not look for them. It follows the token,
+		// so the search of that leader invalidates the token. This also commits the definitions, so that no tick comes
+		// from a request that then fails.
+		committed, err := t.commit(func() { t.putMark(l, opened.End) })
 		if err != nil {
 			return err
 		}
-		if err := <-committed; err != nil {
-			for i := range ticks {
-				ticks[i].fail(err)
-			}
-			batches = nil
+		startErr = <-committed
+	}
+	if startErr != nil {
+		for i := range ticks {
+			ticks[i].fail(startErr)
 		}
+		batches = nil
 	}
 	var calls errgroup.Group
 	calls.SetLimit(maxConcurrentBatches)
 	for _, batch := range batches {
-		calls.Go(func() error { return w.publish(ctx, batch) })
+		calls.Go(func() error { return w.publish(ctx, opened.Token, batch) })
 	}
 	publishErr := calls.Wait()
 	if err := ctx.Err(); err != nil {
@@ -123,9 +141,12 @@ func (w *writer) step(ctx context.Context, ticks []tick) error {
 		for i := range ticks {
 			t.finish(&ticks[i])
 		}
+		if l.problem = ""; startErr != nil {
+			l.problem = errcode.ClientMessage(startErr)
+		}
 		// Some errors leave open whether the batch was written. A search is cheap, so it follows all of them.
-		if t.mustSearch = publishErr != nil; !t.mustSearch {
-			t.putMark(ids.NoOffset) // after the progress, so that any prefix of these records is safe
+		if l.mustSearch = publishErr != nil; !l.mustSearch {
+			t.putMark(l, ids.NoOffset) // after the progress, so that any prefix of these records is safe
 		}
 		t.stepEnded.Broadcast()
 	})
@@ -164,10 +185,10 @@ func (w *writer) plan(ticks []tick) (batches [][]*tick) {
 }
 
 // publish writes one batch, and sets the outcomes of its ticks.
-func (w *writer) publish(ctx context.Context, ticks []*tick) error {
+func (w *writer) publish(ctx context.Context, token int64, ticks []*tick) error {
 	size, payloadBytes := recordbatch.HeaderSize, 0
 	for _, k := range ticks {
-		size, payloadBytes = size+k.def.maxTickBytes(), payloadBytes+len(k.def.Name)+k.def.recordBytes()
+		size, payloadBytes = size+k.def.maxTickBytes(), payloadBytes+k.def.payloadBytes()
 	}
 	w.t.s.opts.Memory.Charge(int64(size))
 	defer w.t.s.opts.Memory.Release(int64(size))
@@ -175,11 +196,12 @@ func (w *writer) publish(ctx context.Context, ticks []*tick) error {
 	for _, k := range ticks {
 		k.def.appendTick(b, k.dueMs)
 	}
-	var offset ids.Offset
-	var timestampMs int64
+	var written Written
 	batch, err := b.Build()
 	if err == nil {
-		offset, timestampMs, err = w.t.stream.Publish(ctx, ticks[0].def.author.Principal, batch, payloadBytes)
+		written, err = w.leader().Write(ctx, Write{
+			Shard: w.shard(), Token: token, Principal: ticks[0].def.author.Principal, Batch: batch, PayloadBytes: payloadBytes,
+		})
 	}
 	if err != nil {
 		status := errcode.Of(err).HTTP().Status
@@ -193,9 +215,10 @@ func (w *writer) publish(ctx context.Context, ticks []*tick) error {
 		}
 		return err
 	}
-	nowMs, epoch := w.t.s.nowMs(), w.t.stream.EpochAt(offset)
-	for i, k := range ticks {
-		k.succeed(offset+ids.Offset(i), epoch, min(timestampMs, nowMs))
+	nowMs := w.t.s.nowMs()
+	for _, k := range ticks {
+		k.succeed(written, nowMs)
+		written.Offset++
 		w.t.s.metrics.lateness.Observe(float64(nowMs-k.dueMs) / 1000)
 	}
 	return nil
@@ -210,10 +233,10 @@ func (k *tick) fail(err error) {
 	k.err, k.quiet = err, kind == errcode.NotLeader || kind == errcode.NoLeader || kind == errcode.LeadershipLost
 }
 
-// succeed records that the stream has the tick. A late tick stands for all times up to writtenMs.
-func (k *tick) succeed(offset ids.Offset, epoch ids.LeaderEpoch, writtenMs int64) {
-	writtenMs = max(writtenMs, k.dueMs) // the next tick must follow this one, whatever a clock does
-	k.outcome = progress{lastMs: k.dueMs, writtenMs: writtenMs, offset: offset, epoch: epoch}
+// succeed records that the stream has the tick. A late tick stands for all times up to its timestamp.
+func (k *tick) succeed(w Written, nowMs int64) {
+	writtenMs := max(min(w.TimestampMs, nowMs), k.dueMs) // the next tick must follow this one, whatever a clock does
+	k.outcome = progress{lastMs: k.dueMs, writtenMs: writtenMs, offset: w.Offset, epoch: w.Epoch}
 	k.outcome.nextMs, k.outcome.skipped = k.series.after(k.dueMs, writtenMs)
 }
 
@@ -228,20 +251,20 @@ func (t *Table) finish(k *tick) {
 		t.s.metrics.ticks.Inc()
 		t.s.metrics.skipped.Add(float64(k.outcome.skipped))
 		k.outcome.skipped += s.progress.skipped
-		s.alone = false
-		t.putProgress(s, k.outcome)
+		k.outcome.partition, s.alone = s.lane.partition, false
+		t.putNextTick(s, k.outcome)
 		t.tx.Split()
 		return
 	}
 	now := t.s.opts.Now()
 	if overload, ok := errors.AsType[*errcode.OverloadError](k.err); ok {
-		// An overload concerns all ticks. They wait together and keep their order, or newer ones would starve this one.
-		t.resumeAt = now.Add(min(max(overload.RetryAfter, minRetryDelay), maxRetryDelay))
+		// An overload concerns the whole lane. Its ticks wait and keep their order, or newer ones would starve this one.
+		s.lane.resumeAt = now.Add(min(max(overload.RetryAfter, minRetryDelay), maxRetryDelay))
 		t.setTimer(s)
 	} else {
 		delay := min(max(now.Sub(time.UnixMilli(k.dueMs)), minRetryDelay), maxRetryDelay)
 		// Should the clock have gone back, the retry must still not come before the tick is due.
-		t.timers.Set(s, &s.timer, time.UnixMilli(max(now.Add(delay).UnixMilli(), k.dueMs)))
+		s.lane.timers.Set(s, &s.timer, time.UnixMilli(max(now.Add(delay).UnixMilli(), k.dueMs)))
 	}
 	s.alone = k.alone
 	if k.quiet {

@@ -216,13 +216,14 @@ func TestTickOfADiscardedTableIsNotStoredInItsSuccessor(t *testing.T) {
 		h.state.FailAppends(errcode.New(errcode.Overloaded, "full"))
 		h.wantError(h.tryPut("b", every(time.Hour), "", ann), errcode.Overloaded, "")
 		h.state.FailAppends(nil)
-		<-waiting // it must not wait for the tick of a table that has stopped
 		h.advance(time.Second)
+		close(release) // the successor's search waits for the tick
+		<-waiting
 		h.put("a", every(time.Hour))
 		batches := h.state.Batches()
-		close(release)
 		h.advance(time.Minute)
 		h.equal("state batches", h.state.Batches(), batches)
+		h.equal("next tick", h.since(h.get("a").NextMs) > time.Hour, true)
 		h.wantTicks("a@1m0s")
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/queue"
 	"github.com/felixlog/felix/queue/queuetypes"
 )
@@ -108,6 +109,8 @@ type ListCall struct {
 	State JobState // for ListJobs
 	From  ids.Offset
 	Limit int
+	// Filter makes the list a search; see Queue.Search. It requires metadata version 4.
+	Filter string
 }
 
 // Listed is the result of a ListCall.
@@ -133,6 +136,11 @@ func (e *PartitionError) Unwrap() error { return e.Err }
 func (x *Session) List(partition int32, c ListCall) (page Listed, nextPartition int32, _ error) {
 	if err := x.authorize(auth.WatchQueue); err != nil {
 		return page, 0, err
+	}
+	if c.Filter != "" { // an older leader would ignore it
+		if err := x.s.opts.Broker.Image().MetadataVersion().Require(metadata.MetadataV4, "a filter"); err != nil {
+			return page, 0, err
+		}
 	}
 	maxBytes := PageSize(c.Limit)
 	attempt := func() (Listed, error) { return listMethod.on(x, partition, maxBytes, c) }
@@ -187,6 +195,9 @@ func (l leading) list(ctx context.Context, c ListCall) (res Listed, _ error) {
 		return res, err
 	}
 	page, infos := l.s.newPage(ctx, q.shard, l.MaxBytes), make([]JobInfo, 1)
+	if c.Filter != "" {
+		return q.search(ctx, c, page)
+	}
 	switch c.Kind {
 	case ListJobs:
 		infos, res.Next, err = q.Jobs(ctx, c.State, c.From, c.Limit, page)
@@ -202,13 +213,7 @@ func (l leading) list(ctx context.Context, c ListCall) (res Listed, _ error) {
 	} else if err != nil {
 		return Listed{}, err
 	}
-	for _, info := range infos {
-		j := page.newJob(info.Offset, info.Record)
-		j.State, j.Attempts, j.DueMs, j.Worker = info.State, info.Attempts, info.DueMs, info.Worker
-		j.Reason, j.Failure = info.Reason.String(), info.Failure
-		res.Jobs = append(res.Jobs, j)
-	}
-	return res, nil
+	return page.listed(infos, res.Next), nil
 }
 
 func (q Queue) listDeadLetters(ctx context.Context, c ListCall, p *page) (res Listed, _ error) {

@@ -17,8 +17,10 @@ type Job struct {
 	DueMs     int64
 	Worker    string
 	Reason    string
-	FailedMs  int64 // when it became a dead letter; only in a list of those
+	FailedMs  int64
+	Copied    bool
 	Failure   Failure
+	Undecided bool
 
 	Record        *JobRecord // nil if the job is finished, or if its record was deleted or is Undeliverable
 	Undeliverable bool

@@ -34,6 +34,9 @@ type page struct {
 	shard       *broker.Shard
 	records     map[ids.Offset]*JobRecord // of shard, which a claim replaces with its next one
 	uncommitted bool                      // also read the records of open and aborted transactions
+	// isSearch makes the page examine its records with a slot of Queues.searches. A filter can be slow, so it must not
+	// run with a slot that claims need.
+	isSearch bool
 
 	maxBytes, usedBytes int
 	readBytes           int // added by the last Read
@@ -151,6 +154,14 @@ func (p *page) read(from ids.Offset, maxBytes int) ([]broker.Chunk, *recordbatch
 func (p *page) addBatches(
 	span *Span, data []byte, decoded *recordbatch.Decoded, maxRecords int, withhold func(*recordbatch.Record) bool,
 ) error {
+	if p.isSearch {
+		select {
+		case p.s.searches <- struct{}{}:
+			defer func() { <-p.s.searches }()
+		case <-p.ctx.Done():
+			return p.ctx.Err()
+		}
+	}
 	for len(data) > 0 && !p.full && span.Next < span.End {
 		h, batch, rest, err := recordbatch.Next(data)
 		if err != nil {
@@ -200,8 +211,10 @@ func (p *page) addCompressed(span *Span, codec recordbatch.Codec, batch []byte, 
 		}
 		limit = min(limit, max(p.maxBytes, unreservedDecodedBytes))
 	}
-	p.s.decoders <- struct{}{}
-	defer func() { <-p.s.decoders }()
+	if !p.isSearch {
+		p.s.decoders <- struct{}{}
+		defer func() { <-p.s.decoders }()
+	}
 	err := add(limit)
 	if err == nil || NeededBytes(err) > 0 || limit == p.s.opts.MaxDecodedBytes {
 		return err

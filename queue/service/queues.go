@@ -41,6 +41,7 @@ type Options struct {
 type Queues struct {
 	opts     Options
 	decoders chan struct{} // a semaphore for decompression
+	searches chan struct{} // a semaphore that leaves most cores to the workers; see page.isSearch
 
 	// The workers of a new queue poll all its partitions at once. They share the calls to the other leaders.
 	surveys, completions singleflight.Group
@@ -48,11 +49,19 @@ type Queues struct {
 
 // New returns the service. It starts nothing.
 func New(opts Options) *Queues {
-	return &Queues{opts: opts, decoders: make(chan struct{}, runtime.GOMAXPROCS(0))}
+	cores := runtime.GOMAXPROCS(0)
+	return &Queues{opts: opts, decoders: make(chan struct{}, cores), searches: make(chan struct{}, max(cores/4, 1))}
 }
 
 // Schedules returns the named schedules, which share the state logs of queues.
 func (s *Queues) Schedules() *schedule.Service { return s.opts.Local.Schedules() }
+
+// ScheduledTopics is schedule.Remote.Topics.
+func (s *Queues) ScheduledTopics(
+	ctx context.Context, tenant, from string, visible func(*metadata.Topic) bool,
+) (topics []*metadata.Topic, next string) {
+	return schedule.Remote{Client: s.opts.Cluster.Client}.Topics(ctx, tenant, from, visible)
+}
 
 // Defaults returns the settings of a queue that has none of its own.
 func (s *Queues) Defaults() metadata.QueueSettings { return s.opts.Local.Defaults() }

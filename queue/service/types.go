@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/felixlog/felix/queue"
+	"github.com/felixlog/felix/queue/queuetypes"
 )
 
 // Front ends use these names of package queue, which they may not import. That keeps them from opening a partition's
@@ -74,7 +75,7 @@ var (
 	ErrNoGroup   = queue.ErrNoGroup
 	ErrNoJob     = queue.ErrNoJob
 
-	CutFailure     = queue.CutFailure
+	CutFailure     = queuetypes.CutFailure
 	ParsePageQuery = queue.ParsePageQuery
 )
 

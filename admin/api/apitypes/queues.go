@@ -27,13 +27,12 @@ type QueueGroup struct {
 	Blocker *Blocker `json:"blocker,omitzero"`
 }
 
-// StreamQueues holds the queue groups of one stream. Exactly one of Groups, Denied and Error is set.
+// StreamQueues holds the queue groups of one stream. Exactly one of Groups and Error is set.
 type StreamQueues struct {
 	Namespace string       `json:"namespace"`
 	Stream    string       `json:"stream"`
 	Shards    int          `json:"shards"`
 	Groups    []QueueGroup `json:"groups,omitempty" jsonschema_description:"In the order of shard and group."`
-	Denied    bool         `json:"denied,omitzero" jsonschema_description:"The caller may use the stream, but lacks stream.manage, so it may or may not have groups."`
 	Error     string       `json:"error,omitzero" jsonschema_description:"Why the stream's groups could not be read."`
 }
 

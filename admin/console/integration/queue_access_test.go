@@ -152,6 +152,10 @@ func queueActions(t *testing.T, topicID [16]byte) []queueAction {
 			_, _, err := q.Jobs(ctx, 0, client.JobsOptions{})
 			return err
 		}),
+		native("search", watchQueue, func(q q) error {
+			_, _, err := q.Jobs(ctx, 0, client.JobsOptions{Filter: "key = 1"})
+			return err
+		}),
 		native("describe", watchQueue, func(q q) error { return errorOf(q.Describe(ctx, 0)) }),
 		native("redrive", manageQueue, func(q q) error { return q.Redrive(ctx, 0, 0) }),
 		native("redrive all", manageQueue, func(q q) error { return errorOf(q.RedriveAll(ctx, 0)) }),
@@ -163,7 +167,6 @@ func queueActions(t *testing.T, topicID [16]byte) []queueAction {
 
 		rest(watchQueue, http.MethodGet, "/resizers/settings"),
 		rest(manageQueue, http.MethodPatch, "/resizers/settings"),
-		rest(manageStream, http.MethodGet, ""),
 		rest(manageStream, http.MethodGet, "/resizers/dead-letters"),
 
 		console(watchQueue, ""),

@@ -3,6 +3,7 @@ package integration
 import (
 	"fmt"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -12,7 +13,7 @@ import (
 
 // scheduleSetter creates the topic billing, and returns a function that sets its schedules.
 func scheduleSetter(t *testing.T, node *servertest.Server) func(client.Schedule) {
-	stream := node.CreateStream("billing", 2)
+	stream := node.CreateStream("billing", 1)
 	c := must[*client.Client](t)(client.Connect(t.Context(), node.ClientConfig()))
 	t.Cleanup(func() { _ = c.Close() })
 	return func(s client.Schedule) { must[client.ScheduleInfo](t)(c.SetSchedule(t.Context(), stream, s)) }
@@ -68,4 +69,26 @@ func TestScheduleShowsWhyItCannotWrite(t *testing.T) {
 	node.CallAPI(http.MethodPost, "/v1/tenants/default/rbac/policies",
 		map[string]any{"subject": "user:ann", "action": "deny kafka.write", "object": "kafka-topic:default/billing"})
 	b.await("/streams/default/billing/schedules", "cannot write", "may no longer write")
+}
+
+func TestScheduleOfAnyTopicIsPausedRunAndResumed(t *testing.T) {
+	t.Parallel()
+	node := servertest.Start(t)
+	long := strings.Repeat("x", 2000) + "end"
+	scheduleSetter(t, node)(client.Schedule{
+		Name: " sweep", Every: time.Hour, Value: []byte(long), Headers: []client.Header{{Key: "origin", Value: []byte("app")}},
+	})
+	b := signInByLink(t, node)
+	b.get("/streams/default/billing/schedules").want(http.StatusOK, long, "origin", "Pause", "Run now")
+	for _, step := range [][2]string{{"pause", "Resume"}, {"run", "Wrote a tick"}, {"resume", "Resumed"}} {
+		b.post("/schedules", "action", step[0], "topic", "billing", "name", " sweep").want(http.StatusOK, step[1], "/billing/schedules")
+	}
+	b.post("/schedules", "action", "run", "topic", "billing", "name", "typo").want(http.StatusUnprocessableEntity, "has no schedule typo")
+
+	reader := signIn(t, node, "reader", createUser(t, node, "reader", "stream.subscribe:stream:default/default/billing"))
+	reader.get("/schedules").want(http.StatusOK, "sweep").without("Run now")
+	reader.post("/schedules", "action", "pause", "topic", "billing", "name", " sweep").without("Paused the")
+	b.get("/schedules").without("Resume")
+	signIn(t, node, "writer", createUser(t, node, "writer", "stream.publish:stream:default/default/billing")).
+		get("/schedules").want(http.StatusOK, "No schedules").without("sweep")
 }

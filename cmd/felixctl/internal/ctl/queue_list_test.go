@@ -47,8 +47,8 @@ func TestQueueListAndBackupDoNotAskForEachTopic(t *testing.T) {
 
 	token := mintToken(t, s.devDir(), nil, "stream.manage:stream:default/default/t7", "stream.subscribe:stream:default/default/*")
 	flags, requests := s.apiProxy(t)
-	runner(t, flags[0], flags[1], "--controlplane-token="+token)(cli.ExitRejected, "queue ls", "t7     mail", "stream.manage")
+	runner(t, flags[0], flags[1], "--controlplane-token="+token)(cli.ExitOK, "queue ls", "t7     mail")
 	if requests.Load() > topics/2 {
-		t.Errorf("a list with denied topics made %d requests", requests.Load())
+		t.Errorf("a list by a subscriber made %d requests", requests.Load())
 	}
 }

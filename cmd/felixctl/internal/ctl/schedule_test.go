@@ -128,6 +128,39 @@ func TestScheduleEncodesItsValueWithASchema(t *testing.T) {
 	run(cli.ExitRejected, set+` {"n":1}`+strings.Repeat("x", 16<<10)+" --schema orders-value", "16 KiB")
 	run(cli.ExitOK, set+` {"n":1} --schema orders-value`)
 	run(cli.ExitOK, "consume orders --count 1", `{"n":1}`)
+	run(cli.ExitOK, "schedule describe orders once", `{"n":1}`)
+	run(cli.ExitOK, "schedule ls --json", `{\"n\":1}`)
+}
+
+func TestScheduleIsPausedRunAndResumed(t *testing.T) {
+	run := runner(t, newServer(t).configFlag())
+	run(cli.ExitOK, "topic create billing --partitions 1")
+	run(cli.ExitOK, "topic create mail")
+	const set = "schedule set billing sweep --key c17 --every 1h --at 2999-01-01"
+	run(cli.ExitOK, set, "2999-01-01T00:00:00Z, then 2999-01-01T01:00:00Z, then 2999-01-01T02:00:00Z")
+	run(cli.ExitOK, "schedule set mail digest --every 1d")
+	run(cli.ExitOK, "schedule pause billing sweep")
+	run(cli.ExitOK, set, "stays paused")
+	run(cli.ExitOK, "schedule ls", "TOPIC", "billing", "paused", "mail", "digest")
+	run(cli.ExitOK, "schedule run billing sweep", "at 0:0")
+	run(cli.ExitOK, "consume billing --count 1 -o json", `"key":"c17"`, "felix-schedule")
+	run(cli.ExitOK, "schedule resume billing sweep", "2999-01-01T00:00:00Z")
+	run(cli.ExitNotFound, "schedule pause billing typo", "does not exist")
+	run(cli.ExitUsage, set+" --key=", "--key is empty")
+}
+
+func TestScheduleThatValidationBlocksIsNoRejectedWrite(t *testing.T) {
+	s := newServer(t)
+	run := runner(t, s.configFlag())
+	run(cli.ExitOK, "topic create orders")
+	run(cli.ExitOK, "schedule set orders sweep text --every 1s")
+	run(cli.ExitOK, "topic config orders --set confluent.value.schema.validation=true")
+	testutil.Eventually(t, "the problem", func() bool {
+		return strings.Contains(run(cli.ExitOK, "schedule ls orders").out, "no schema ID")
+	})
+	if body := s.CallAPI("GET", "/v1/tenants/default/namespaces/default/streams/orders/schema-rejections", nil); !strings.Contains(string(body), `"count":0`) {
+		t.Errorf("got the rejections %s", body)
+	}
 }
 
 func TestRemovingAUserListsAndPausesItsSchedules(t *testing.T) {
@@ -140,7 +173,7 @@ func TestRemovingAUserListsAndPausesItsSchedules(t *testing.T) {
 	run(cli.ExitOK, "user rm shop --yes", "paused 1 schedule (billing/sweep)")
 	run(cli.ExitOK, "schedule describe billing sweep", "paused, because its author user:shop was deleted")
 	run(cli.ExitOK, "schedule set billing sweep --every 1h")
-	if out := run(cli.ExitOK, "schedule ls billing --json").out; strings.Contains(out, "paused") {
+	if out := run(cli.ExitOK, "schedule ls billing --json").out; strings.Contains(out, "problem") {
 		t.Errorf("after the takeover: %s", out)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"strconv"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
 	"github.com/felixlog/felix/internal/units"
 )
 
@@ -27,16 +29,35 @@ type DeadLetterRow struct {
 }
 
 func (a *app) queueDeadLettersCommand() *cobra.Command {
-	return a.withQueue(&cobra.Command{
+	var search jobSearch
+	var decoder recordio.Decoder
+	cmd := &cobra.Command{
 		Use: "dead-letters TOPIC GROUP", Short: "List a queue group's dead letters with their reasons",
 		Long: `List a queue group's dead letters as PARTITION:OFFSET, with the reason, the number of attempts, the time of
-the failure and the last error that was reported. COPIED shows whether a dead-letter topic has the record.`,
+the failure and the last error that was reported. COPIED shows whether a dead-letter topic has the record.
+felixctl queue jobs --state dead shows their keys and values, and describes --filter.`,
 		Args: cli.ExactArgs(2), Example: "  felixctl queue dead-letters emails senders",
-	}, func(ctx context.Context, q *queueTarget, _ []string) error {
+	}
+	search.register(cmd.Flags())
+	return a.withQueue(cmd, func(ctx context.Context, q *queueTarget, _ []string) error {
+		if err := search.parse(); err != nil {
+			return err
+		}
 		if exists, err := q.exists(ctx); !exists {
 			return cmp.Or(err, q.notFound())
 		}
 		list := a.NewListWriter("JOB", "REASON", "ATTEMPTS", "TIME", "COPIED", "LAST ERROR")
+		if search.filter != nil {
+			decoder.Topic = q.stream.String()
+			if err := decoder.Open(a.App, cmd, false); err != nil {
+				return err
+			}
+			defer decoder.Close()
+			err := search.run(ctx, a, q, &decoder, client.StateDead, math.MaxInt, func(j client.JobInfo) error {
+				return listDeadLetter(list, j.DeadLetter())
+			})
+			return cmp.Or(list.Finish(), err)
+		}
 		for letters, err := range readShards(ctx, q, q.DeadLetters) {
 			if err != nil {
 				return err

@@ -63,6 +63,13 @@ type jobLister struct {
 	count   int
 }
 
+// decodeJob returns the record of j, which must have one.
+func decodeJob(d *recordio.Decoder, j *client.JobInfo) *recordio.Record {
+	stored := newRecord(j.Record.Key, j.Record.Value, j.Record.Headers)
+	stored.Partition, stored.Offset = int32(j.Shard), j.Offset
+	return d.Decode(stored)
+}
+
 func (l *jobLister) add(j client.JobInfo) error {
 	row := JobInfoRow{
 		Shard: j.Shard, Offset: j.Offset, State: string(j.State), Attempts: j.Attempts, Worker: j.Worker, Reason: j.Reason,
@@ -73,10 +80,8 @@ func (l *jobLister) add(j client.JobInfo) error {
 	if !j.Due.IsZero() {
 		row.DueMs, due = j.Due.UnixMilli(), j.Due.UTC().Format(time.RFC3339)
 	}
-	if r := j.Record; r != nil {
-		stored := newRecord(r.Key, r.Value, r.Headers)
-		stored.Partition, stored.Offset = int32(j.Shard), j.Offset
-		rec := l.decoder.Decode(stored)
+	if j.Record != nil {
+		rec := decodeJob(&l.decoder, &j)
 		row.Content, key, value = new(recordio.ContentOf(rec)), string(rec.Key), string(rec.Value)
 	}
 	// The columns have a limited width, so that the error stays in view.
@@ -94,26 +99,32 @@ func (a *app) queueJobsCommand() *cobra.Command {
 	var l jobLister
 	var state string
 	var limit int
+	var search jobSearch
 	cmd := &cobra.Command{
 		Use: "jobs TOPIC GROUP [PARTITION:OFFSET...]", Short: "Show jobs with their state and their last error",
 		Long: `List a queue group's unfinished jobs in the order of their offsets, or show the named jobs in any state.
 This claims nothing. A job is ready, waiting for its time or a retry, blocked by an earlier job of its key, claimed,
-dead or finished. The table shortens keys and values; -o json has them whole.`,
+dead or finished. The table shortens keys and values; -o json has them whole.
+
+--filter searches the unfinished jobs and the dead letters. It takes the conditions of consume --filter, and also
+the field error. A search that is interrupted, or that reaches --limit, prints the --from that continues it.`,
 		Args: cli.MinArgs(2), Example: "  felixctl queue jobs emails senders --state waiting\n" +
-			"  felixctl queue jobs emails senders 0:42",
+			"  felixctl queue jobs emails senders 0:42\n" +
+			`  felixctl queue jobs emails senders --filter 'value.customer = "c17" or error contains "timeout"'`,
 	}
 	cmd.Flags().StringVar(&state, "state", "", "list only the jobs that are ready, waiting, blocked, claimed or dead")
 	cmd.Flags().IntVar(&limit, "limit", 100, "maximum number of jobs to list; 0 lists all")
 	l.decoder.Register(cmd.Flags())
+	search.register(cmd.Flags())
 	return a.withQueue(cmd, func(ctx context.Context, q *queueTarget, args []string) error {
 		named, err := parseJobs(args)
-		switch {
+		switch err := cmp.Or(err, search.parse()); {
 		case err != nil:
 			return err
 		case limit < 0:
 			return cli.UsageErrorf("--limit must not be negative")
-		case len(named) > 0 && (state != "" || cmd.Flags().Changed("limit")):
-			return cli.UsageErrorf("pass either jobs as PARTITION:OFFSET, or --state and --limit")
+		case len(named) > 0 && (state != "" || search.filter != nil || cmd.Flags().Changed("limit")):
+			return cli.UsageErrorf("pass either jobs as PARTITION:OFFSET, or --state, --filter and --limit")
 		}
 		l.decoder.Topic = q.stream.String()
 		if err := l.decoder.Open(a.App, cmd, !a.WantsJSON()); err != nil {
@@ -124,6 +135,13 @@ dead or finished. The table shortens keys and values; -o json has them whole.`,
 			a.Warnf("%s has not been polled, so these are the jobs that it would start with: see felixctl queue ls", q.name)
 		}
 		l.ListWriter = a.NewListWriter("JOB", "STATE", "ATTEMPTS", "DUE", "WORKER", "KEY", "VALUE", "LAST ERROR")
+		if search.filter != nil {
+			err := search.run(ctx, a, q, &l.decoder, client.JobState(state), cmp.Or(limit, math.MaxInt), l.add)
+			if err != nil && l.count == 0 {
+				return err // an empty list would suggest that no job matches
+			}
+			return cmp.Or(l.Finish(), err)
+		}
 		if len(named) == 0 {
 			return a.listJobs(ctx, q, &l, client.JobState(state), cmp.Or(limit, math.MaxInt))
 		}

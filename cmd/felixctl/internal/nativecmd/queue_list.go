@@ -87,7 +87,7 @@ func (a *app) allQueues(ctx context.Context, c *cli.ControlClient) streamQueues 
 			queues := summarizeQueues(name, s.Groups)
 			// The stream's own list either succeeds by now, or fails with the right remedy and exit code. Only the first
 			// failure is reported, so there is no need to ask after that.
-			if unread := s.Denied || s.Error != ""; unread && !failed {
+			if s.Error != "" && !failed {
 				queues, err = queuesOf(ctx, c, name)
 			}
 			failed = failed || err != nil
@@ -102,7 +102,7 @@ func (a *app) queueListCommand() *cobra.Command {
 	return a.withControlAPI(&cobra.Command{
 		Use: "ls [TOPIC]", Aliases: []string{"list"}, Short: "List queues with their lag, oldest job and dead letters",
 		Long: `List queues, including those of Kafka share groups, with their lag, the age of their oldest job and their
-dead letters. It uses the control API and requires stream.manage.`,
+dead letters. It uses the control API, and shows the queues that you may consume or manage.`,
 		Args: cli.OptionalArg, Example: "  felixctl queue ls",
 	}, func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		streams, failed := a.selectQueues(ctx, c, args)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"strconv"
 	"strings"
 	"time"
@@ -19,31 +20,46 @@ import (
 
 // ScheduleRow describes a schedule, with the field names of the HTTP API. Its content is that of its ticks.
 type ScheduleRow struct {
+	Topic    string     `json:"topic"`
 	Name     string     `json:"name"`
 	At       *time.Time `json:"at,omitempty"`
 	EveryMs  int64      `json:"every_ms,omitempty"`
 	Cron     string     `json:"cron,omitempty"`
 	TimeZone string     `json:"time_zone,omitempty"`
 	recordio.Content
-	NextTick   *time.Time `json:"next_tick"`
-	LastTick   *time.Time `json:"last_tick"`
-	LastOffset *int64     `json:"last_offset,omitempty"`
-	Skipped    int64      `json:"skipped"`
-	Author     string     `json:"author,omitempty"`
-	Problem    string     `json:"problem,omitempty"`
+	NextTick   *time.Time  `json:"next_tick"`
+	LastTick   *time.Time  `json:"last_tick"`
+	Upcoming   []time.Time `json:"upcoming,omitempty"`
+	Partition  uint32      `json:"partition"`
+	Paused     bool        `json:"paused"`
+	LastOffset *int64      `json:"last_offset,omitempty"`
+	Skipped    int64       `json:"skipped"`
+	Author     string      `json:"author,omitempty"`
+	Problem    string      `json:"problem,omitempty"`
 }
 
-func scheduleRow(s *client.ScheduleInfo) ScheduleRow {
-	optional := func(t time.Time) *time.Time {
-		if t.IsZero() {
-			return nil
-		}
-		return new(t.UTC())
+func optionalTime(t time.Time) *time.Time {
+	if t.IsZero() {
+		return nil
 	}
+	return new(t.UTC())
+}
+
+// tickOf returns the record of a schedule's ticks.
+func tickOf(s *client.ScheduleInfo, d *recordio.Decoder) *recordio.Record {
+	d.Topic = s.Stream.String()
+	return d.Decode(newRecord([]byte(cmp.Or(s.Key, s.Name)), s.Value, s.Headers))
+}
+
+func scheduleRow(s *client.ScheduleInfo, tick *recordio.Record) ScheduleRow {
 	row := ScheduleRow{
-		Name: s.Name, At: optional(s.At), EveryMs: s.Every.Milliseconds(), Cron: s.Cron, TimeZone: s.TimeZone,
-		Content:  recordio.ContentOf(&recordio.Record{Record: *newRecord([]byte(s.Name), s.Value, s.Headers)}),
-		NextTick: optional(s.Next), LastTick: optional(s.Last), Skipped: s.Skipped, Author: s.Author, Problem: s.Problem,
+		Topic: s.Stream.String(), Name: s.Name, At: optionalTime(s.At), EveryMs: s.Every.Milliseconds(), Cron: s.Cron,
+		TimeZone: s.TimeZone, Content: recordio.ContentOf(tick), Partition: s.Shard, Paused: s.Paused,
+		NextTick: optionalTime(s.Next), LastTick: optionalTime(s.Last), Skipped: s.Skipped, Author: s.Author,
+		Problem: s.Problem,
+	}
+	for _, t := range s.Upcoming {
+		row.Upcoming = append(row.Upcoming, t.UTC())
 	}
 	if s.LastOffset != client.NoOffset {
 		row.LastOffset = new(s.LastOffset)
@@ -80,8 +96,10 @@ type scheduleTarget struct {
 }
 
 func (a *app) scheduleCommand() *cobra.Command {
+	commands := append(a.scheduleControlCommands(), a.scheduleSetCommand(), a.scheduleListCommand(),
+		a.scheduleDescribeCommand(), a.scheduleDeleteCommand())
 	return cli.ParentCommand("schedule", "Write records at a time, at an interval or by a cron expression", nil,
-		a.scheduleSetCommand(), a.scheduleListCommand(), a.scheduleDescribeCommand(), a.scheduleDeleteCommand())
+		commands...)
 }
 
 // openSchedules returns a cobra RunE function that connects to the topic in the first argument. work receives the
@@ -115,57 +133,117 @@ func (t scheduleTarget) explain(ctx context.Context, name string, err error) err
 }
 
 func (a *app) scheduleListCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "ls TOPIC", Aliases: []string{"list"}, Short: "List a topic's schedules with their next and last ticks",
-		Long: `List a topic's schedules by name. SKIPPED counts the times that got no tick of their own, as during an
-outage. PROBLEM says why a schedule cannot write. -o json also has the values and headers.`,
-		Args: cli.ExactArgs(1), Example: "  felixctl schedule ls billing", ValidArgsFunction: a.completeStream,
-		RunE: a.openSchedules(func(ctx context.Context, t scheduleTarget, _ []string) error {
-			list := a.NewListWriter("NAME", "TIMING", "NEXT TICK", "LAST TICK", "SKIPPED", "AUTHOR", "PROBLEM")
-			for from := ""; ; {
-				page, next, err := t.Schedules(ctx, t.stream, client.SchedulesOptions{From: from})
-				if err != nil {
-					return t.WrapError(ctx, "list the schedules of "+t.stream.String(), err)
-				}
-				for _, s := range page {
-					if err := list.Add(scheduleRow(&s), s.Name, describeTiming(&s.Schedule), formatTick(s.Next, "done"),
-						formatTick(s.Last, "-"), strconv.FormatInt(s.Skipped, 10), cli.OrDash(s.Author),
-						cli.OrDash(s.Problem)); err != nil {
-						return err
-					}
-				}
-				if from = next; next == "" {
-					return list.Finish()
+	var decoder recordio.Decoder
+	cmd := &cobra.Command{
+		Use: "ls [TOPIC]", Aliases: []string{"list"}, Short: "List schedules with their next and last ticks",
+		Long: `List the schedules of a topic, or of all topics that you may read, by name. SKIPPED counts the times that got
+no tick of their own, as during an outage or a pause. PROBLEM says why a schedule cannot write. -o json also has the
+keys, values and headers.`,
+		Args: cli.OptionalArg, Example: "  felixctl schedule ls\n  felixctl schedule ls billing",
+		ValidArgsFunction: a.completeStream,
+	}
+	decoder.Register(cmd.Flags())
+	cmd.RunE = a.withConn(func(ctx context.Context, n *Conn, args []string) error {
+		columns := []string{"TOPIC", "NAME", "TIMING", "NEXT TICK", "LAST TICK", "SKIPPED", "AUTHOR", "PROBLEM"}
+		schedules := n.AllSchedules(ctx, client.AllSchedulesOptions{})
+		if len(args) > 0 {
+			s, _, err := n.findStream(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			schedules = schedulesOf(ctx, n, s)
+		}
+		if a.WantsJSON() { // the table has no values
+			if err := decoder.Open(a.App, cmd, false); err != nil {
+				return err
+			}
+			defer decoder.Close()
+		}
+		list, listed := a.NewListWriter(columns[len(args):]...), 0
+		var failed error // does not hide the other topics
+		for s, err := range schedules {
+			if err != nil {
+				failed = cmp.Or(failed, n.WrapError(ctx, "list the schedules of "+cmp.Or(s.Stream.Name, "all topics"), err))
+				continue
+			}
+			cells := []string{
+				s.Stream.String(), s.Name, describeTiming(&s.Schedule), describeNext(&s), formatTick(s.Last, "-"),
+				strconv.FormatInt(s.Skipped, 10), cli.OrDash(s.Author), cli.OrDash(s.Problem),
+			}
+			if err := list.Add(scheduleRow(&s, tickOf(&s, &decoder)), cells[len(args):]...); err != nil {
+				return err
+			}
+			listed++
+		}
+		if listed == 0 && failed != nil {
+			return failed // an empty list would suggest that there are no schedules
+		}
+		return cmp.Or(list.Finish(), failed)
+	})
+	return cmd
+}
+
+// schedulesOf iterates over the schedules of one topic, and stops after an error.
+func schedulesOf(ctx context.Context, n *Conn, s client.Stream) iter.Seq2[client.ScheduleInfo, error] {
+	return func(yield func(client.ScheduleInfo, error) bool) {
+		for from, more := "", true; more; more = from != "" {
+			page, next, err := n.Schedules(ctx, s, client.SchedulesOptions{From: from})
+			if err != nil {
+				yield(client.ScheduleInfo{Stream: s}, err)
+				return
+			}
+			for _, info := range page {
+				if !yield(info, nil) {
+					return
 				}
 			}
-		}),
+			from = next
+		}
 	}
 }
 
+func describeNext(s *client.ScheduleInfo) string {
+	if s.Paused && !s.Next.IsZero() {
+		return "paused"
+	}
+	return formatTick(s.Next, "done")
+}
+
 func (a *app) scheduleDescribeCommand() *cobra.Command {
-	return &cobra.Command{
+	var decoder recordio.Decoder
+	cmd := &cobra.Command{
 		Use: "describe TOPIC NAME", Aliases: []string{"get"}, Short: "Show a schedule with its value and headers",
 		Args: cli.ExactArgs(2), Example: "  felixctl schedule describe billing nightly",
 		ValidArgsFunction: a.completeStream,
-		RunE: a.openSchedules(func(ctx context.Context, t scheduleTarget, args []string) error {
-			s, err := t.Schedule(ctx, t.stream, args[0])
-			if err != nil {
-				return t.explain(ctx, args[0], err)
-			}
-			fields := [][]string{{"Name", s.Name}, {"Timing", describeTiming(&s.Schedule)}, {"Value", string(s.Value)}}
-			for _, h := range s.Headers {
-				fields = append(fields, []string{"Header", h.Key + "=" + string(h.Value)})
-			}
-			return a.PrintObject(scheduleRow(&s), append(fields, [][]string{
-				{"Next tick", formatTick(s.Next, "done")},
-				{"Last tick", formatTick(s.Last, "-")},
-				{"Last offset", cli.IntOrDash(s.LastOffset)},
-				{"Skipped", strconv.FormatInt(s.Skipped, 10)},
-				{"Author", cli.OrDash(s.Author)},
-				{"Problem", cli.OrDash(s.Problem)},
-			}...))
-		}),
 	}
+	decoder.Register(cmd.Flags())
+	cmd.RunE = a.openSchedules(func(ctx context.Context, t scheduleTarget, args []string) error {
+		s, err := t.Schedule(ctx, t.stream, args[0])
+		if err != nil {
+			return t.explain(ctx, args[0], err)
+		}
+		if err := decoder.Open(a.App, cmd, !a.WantsJSON()); err != nil {
+			return err
+		}
+		defer decoder.Close()
+		tick := tickOf(&s, &decoder)
+		fields := [][]string{
+			{"Name", s.Name}, {"Timing", describeTiming(&s.Schedule)}, {"Key", string(tick.Key)}, {"Value", string(tick.Value)},
+		}
+		for _, h := range s.Headers {
+			fields = append(fields, []string{"Header", h.Key + "=" + string(h.Value)})
+		}
+		return a.PrintObject(scheduleRow(&s, tick), append(fields, [][]string{
+			{"Next tick", describeNext(&s)},
+			{"Last tick", formatTick(s.Last, "-")},
+			{"Partition", strconv.Itoa(int(s.Shard))},
+			{"Last offset", cli.IntOrDash(s.LastOffset)},
+			{"Skipped", strconv.FormatInt(s.Skipped, 10)},
+			{"Author", cli.OrDash(s.Author)},
+			{"Problem", cli.OrDash(s.Problem)},
+		}...))
+	})
+	return cmd
 }
 
 func (a *app) scheduleDeleteCommand() *cobra.Command {

@@ -36,13 +36,13 @@ func (a *app) scheduleSetCommand() *cobra.Command {
 	var f scheduleFlags
 	cmd := &cobra.Command{
 		Use: "set TOPIC NAME [VALUE]", Short: "Create or replace a schedule",
-		Long: `Write VALUE to partition 0 of a topic once, at an interval or by a cron expression. Each such record is a tick.
-Its key is NAME, and its header felix-tick has the due time in Unix milliseconds. A VALUE of - means all of
+		Long: `Write VALUE to a topic once, at an interval or by a cron expression. Each such record is a tick. It goes to
+the partition of its key, and its header felix-tick has the due time in Unix milliseconds. A VALUE of - means all of
 standard input. With --schema, it is encoded once, so the ticks keep that version of the schema.
 
 The command replaces the whole schedule, including its value and headers. If the timing is unchanged, so is the
-next tick, so the command is safe to repeat. You become the schedule's author, and it pauses if you lose the
-permission to publish.`,
+next tick, so the command is safe to repeat. A paused schedule stays paused. You become the schedule's author,
+and it stops if you lose the permission to publish.`,
 		Example: `  felixctl schedule set billing sweep sweep --every 10m
   felixctl schedule set billing renew-c17 c17 --at 2028-01-05T09:00:00Z
   felixctl schedule set billing nightly close-day --cron '30 2 * * *' --time-zone Europe/Berlin`,
@@ -53,6 +53,7 @@ permission to publish.`,
 	cli.DurationVar(fl, &f.Every, "every", 0, "interval of at least a second, which counts from --at or from now")
 	fl.StringVar(&f.Cron, "cron", "", "`expression` with the fields minute, hour, day of month, month and day of week")
 	fl.StringVar(&f.TimeZone, "time-zone", "", "IANA `name` of the zone for --cron, such as Europe/Berlin (default UTC)")
+	fl.StringVar(&f.Key, "key", "", "key of the ticks (default NAME)")
 	fl.StringArrayVarP(&f.headers, "header", "H", nil, "add a `name=value` header to every tick (repeatable)")
 	f.schema.Register(fl, "schema", serde.Value)
 	set := a.openSchedules(func(ctx context.Context, t scheduleTarget, _ []string) error {
@@ -68,12 +69,8 @@ permission to publish.`,
 		if s.Problem != "" {
 			a.Warnf("%s", cli.EscapeUnprintable(s.Problem))
 		}
-		if s.Next.IsZero() {
-			return a.PrintDone(scheduleRow(&s), "set schedule %s of %s; its only tick has already been written",
-				s.Name, t.stream)
-		}
-		return a.PrintDone(scheduleRow(&s), "set schedule %s of %s; its next tick is at %s", s.Name, t.stream,
-			formatTick(s.Next, ""))
+		return a.PrintDone(scheduleRow(&s, tickOf(&s, new(recordio.Decoder))), "set schedule %s of %s; %s", s.Name, t.stream,
+			describeUpcoming(&s))
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := f.parseTiming(fl); err != nil {
@@ -88,6 +85,23 @@ permission to publish.`,
 		return set(cmd, args)
 	}
 	return cmd
+}
+
+// describeUpcoming shows several ticks, so that a mistaken expression is noticed.
+func describeUpcoming(s *client.ScheduleInfo) string {
+	switch {
+	case s.Next.IsZero():
+		return "its only tick has already been written"
+	case s.Paused:
+		return "it stays paused until felixctl schedule resume"
+	}
+	text := "its next tick is at " + formatTick(s.Next, "")
+	for i, t := range s.Upcoming {
+		if i > 0 {
+			text += ", then " + formatTick(t, "")
+		}
+	}
+	return text
 }
 
 // parseTiming rejects a flag that was given with a zero value, which the client would take for a missing one.
@@ -106,6 +120,8 @@ func (f *scheduleFlags) parseTiming(fl *pflag.FlagSet) (err error) {
 		return cli.UsageErrorf("--time-zone is empty: use a name such as Europe/Berlin or UTC")
 	case hasEvery && (f.Every < time.Second || f.Every > maxScheduleInterval):
 		return cli.UsageErrorf("--every must be from one second to 100 years")
+	case fl.Changed("key") && f.Key == "":
+		return cli.UsageErrorf("--key is empty: omit it to use the schedule's name")
 	case !hasAt:
 		return nil
 	}
@@ -147,6 +163,7 @@ func (f *scheduleFlags) encodeValue(a *cli.App, cmd *cobra.Command) (err error) 
 
 var scheduleFlagsByField = map[string]string{
 	"at": "--at", "every_ms": "--every", "cron": "--cron", "time_zone": "--time-zone", "headers": "--header",
+	"key": "--key",
 }
 
 // nameScheduleFlags replaces the fields in a server's message with their flags, and reports whether it is about one.

@@ -74,7 +74,7 @@ func (f *Printer) matchesGrep(rec *Record) bool {
 }
 
 func (f *Printer) matchesFilter(rec *Record) bool {
-	matches, err := f.filter.Match(context.Background(), rec.fields())
+	matches, err := f.filter.Match(context.Background(), rec.Fields())
 	if err != nil {
 		if f.undecoded++; f.undecoded <= maxDecodeWarnings {
 			f.warnf("--filter cannot examine record %d:%s: %v", rec.Partition, cli.IntOrDash(rec.Offset), err)

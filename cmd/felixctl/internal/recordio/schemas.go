@@ -22,8 +22,8 @@ type Record struct {
 	keySchema, valueSchema *SchemaJSON
 }
 
-// fields returns r as a filter sees it.
-func (r *Record) fields() *recordfilter.Record {
+// Fields returns r as a filter sees it.
+func (r *Record) Fields() *recordfilter.Record {
 	part := func(data []byte, s *SchemaJSON) recordfilter.Part {
 		if s != nil && s.Error != "" {
 			return recordfilter.Part{Err: errors.New(s.Error)}

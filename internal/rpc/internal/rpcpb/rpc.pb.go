@@ -5129,6 +5129,8 @@ type Job struct {
 	Failure       *Job_Failure           `protobuf:"bytes,409,opt,name=failure" json:"failure,omitempty"`
 	Record        *Job_Record            `protobuf:"bytes,410,opt,name=record" json:"record,omitempty"`
 	Undeliverable *bool                  `protobuf:"varint,411,opt,name=undeliverable" json:"undeliverable,omitempty"`
+	Copied        *bool                  `protobuf:"varint,420,opt,name=copied" json:"copied,omitempty"`
+	Undecided     *bool                  `protobuf:"varint,421,opt,name=undecided" json:"undecided,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5243,6 +5245,20 @@ func (x *Job) GetRecord() *Job_Record {
 func (x *Job) GetUndeliverable() bool {
 	if x != nil && x.Undeliverable != nil {
 		return *x.Undeliverable
+	}
+	return false
+}
+
+func (x *Job) GetCopied() bool {
+	if x != nil && x.Copied != nil {
+		return *x.Copied
+	}
+	return false
+}
+
+func (x *Job) GetUndecided() bool {
+	if x != nil && x.Undecided != nil {
+		return *x.Undecided
 	}
 	return false
 }
@@ -5871,6 +5887,478 @@ func (x *QueuePageResult) GetCheckpoint() *QueueCheckpoint {
 	return nil
 }
 
+type ScheduleShards struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Values        []*ShardID             `protobuf:"bytes,400,rep,name=values" json:"values,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduleShards) Reset() {
+	*x = ScheduleShards{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduleShards) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduleShards) ProtoMessage() {}
+
+func (x *ScheduleShards) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduleShards.ProtoReflect.Descriptor instead.
+func (*ScheduleShards) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
+}
+
+func (x *ScheduleShards) GetValues() []*ShardID {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+type TicksOpened struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Token         *int64                 `protobuf:"varint,400,opt,name=token" json:"token,omitempty"`
+	End           *int64                 `protobuf:"varint,401,opt,name=end" json:"end,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TicksOpened) Reset() {
+	*x = TicksOpened{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TicksOpened) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TicksOpened) ProtoMessage() {}
+
+func (x *TicksOpened) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TicksOpened.ProtoReflect.Descriptor instead.
+func (*TicksOpened) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
+}
+
+func (x *TicksOpened) GetToken() int64 {
+	if x != nil && x.Token != nil {
+		return *x.Token
+	}
+	return 0
+}
+
+func (x *TicksOpened) GetEnd() int64 {
+	if x != nil && x.End != nil {
+		return *x.End
+	}
+	return 0
+}
+
+type TickWrite struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         *ShardID               `protobuf:"bytes,400,opt,name=shard" json:"shard,omitempty"`
+	Token         *int64                 `protobuf:"varint,401,opt,name=token" json:"token,omitempty"`
+	Principal     *string                `protobuf:"bytes,402,opt,name=principal" json:"principal,omitempty"`
+	Batch         []byte                 `protobuf:"bytes,403,opt,name=batch" json:"batch,omitempty"`
+	PayloadBytes  *int64                 `protobuf:"varint,404,opt,name=payload_bytes,json=payloadBytes" json:"payload_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TickWrite) Reset() {
+	*x = TickWrite{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TickWrite) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TickWrite) ProtoMessage() {}
+
+func (x *TickWrite) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TickWrite.ProtoReflect.Descriptor instead.
+func (*TickWrite) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
+}
+
+func (x *TickWrite) GetShard() *ShardID {
+	if x != nil {
+		return x.Shard
+	}
+	return nil
+}
+
+func (x *TickWrite) GetToken() int64 {
+	if x != nil && x.Token != nil {
+		return *x.Token
+	}
+	return 0
+}
+
+func (x *TickWrite) GetPrincipal() string {
+	if x != nil && x.Principal != nil {
+		return *x.Principal
+	}
+	return ""
+}
+
+func (x *TickWrite) GetBatch() []byte {
+	if x != nil {
+		return x.Batch
+	}
+	return nil
+}
+
+func (x *TickWrite) GetPayloadBytes() int64 {
+	if x != nil && x.PayloadBytes != nil {
+		return *x.PayloadBytes
+	}
+	return 0
+}
+
+type TickWritten struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Offset        *int64                 `protobuf:"varint,400,opt,name=offset" json:"offset,omitempty"`
+	Epoch         *int32                 `protobuf:"varint,401,opt,name=epoch" json:"epoch,omitempty"`
+	TimestampMs   *int64                 `protobuf:"varint,402,opt,name=timestamp_ms,json=timestampMs" json:"timestamp_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TickWritten) Reset() {
+	*x = TickWritten{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TickWritten) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TickWritten) ProtoMessage() {}
+
+func (x *TickWritten) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TickWritten.ProtoReflect.Descriptor instead.
+func (*TickWritten) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
+}
+
+func (x *TickWritten) GetOffset() int64 {
+	if x != nil && x.Offset != nil {
+		return *x.Offset
+	}
+	return 0
+}
+
+func (x *TickWritten) GetEpoch() int32 {
+	if x != nil && x.Epoch != nil {
+		return *x.Epoch
+	}
+	return 0
+}
+
+func (x *TickWritten) GetTimestampMs() int64 {
+	if x != nil && x.TimestampMs != nil {
+		return *x.TimestampMs
+	}
+	return 0
+}
+
+type TickSearch struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         *ShardID               `protobuf:"bytes,400,opt,name=shard" json:"shard,omitempty"`
+	From          *int64                 `protobuf:"varint,401,opt,name=from" json:"from,omitempty"`
+	FromMs        *int64                 `protobuf:"varint,402,opt,name=from_ms,json=fromMs" json:"from_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TickSearch) Reset() {
+	*x = TickSearch{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TickSearch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TickSearch) ProtoMessage() {}
+
+func (x *TickSearch) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TickSearch.ProtoReflect.Descriptor instead.
+func (*TickSearch) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
+}
+
+func (x *TickSearch) GetShard() *ShardID {
+	if x != nil {
+		return x.Shard
+	}
+	return nil
+}
+
+func (x *TickSearch) GetFrom() int64 {
+	if x != nil && x.From != nil {
+		return *x.From
+	}
+	return 0
+}
+
+func (x *TickSearch) GetFromMs() int64 {
+	if x != nil && x.FromMs != nil {
+		return *x.FromMs
+	}
+	return 0
+}
+
+type TicksFound struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ticks         []*TicksFound_Tick     `protobuf:"bytes,400,rep,name=ticks" json:"ticks,omitempty"`
+	Next          *int64                 `protobuf:"varint,401,opt,name=next" json:"next,omitempty"`
+	End           *int64                 `protobuf:"varint,402,opt,name=end" json:"end,omitempty"`
+	Bytes         *int64                 `protobuf:"varint,403,opt,name=bytes" json:"bytes,omitempty"`
+	Damage        *string                `protobuf:"bytes,404,opt,name=damage" json:"damage,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TicksFound) Reset() {
+	*x = TicksFound{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TicksFound) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TicksFound) ProtoMessage() {}
+
+func (x *TicksFound) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TicksFound.ProtoReflect.Descriptor instead.
+func (*TicksFound) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
+}
+
+func (x *TicksFound) GetTicks() []*TicksFound_Tick {
+	if x != nil {
+		return x.Ticks
+	}
+	return nil
+}
+
+func (x *TicksFound) GetNext() int64 {
+	if x != nil && x.Next != nil {
+		return *x.Next
+	}
+	return 0
+}
+
+func (x *TicksFound) GetEnd() int64 {
+	if x != nil && x.End != nil {
+		return *x.End
+	}
+	return 0
+}
+
+func (x *TicksFound) GetBytes() int64 {
+	if x != nil && x.Bytes != nil {
+		return *x.Bytes
+	}
+	return 0
+}
+
+func (x *TicksFound) GetDamage() string {
+	if x != nil && x.Damage != nil {
+		return *x.Damage
+	}
+	return ""
+}
+
+type TickLocate struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         *ShardID               `protobuf:"bytes,400,opt,name=shard" json:"shard,omitempty"`
+	Offsets       []int64                `protobuf:"varint,401,rep,packed,name=offsets" json:"offsets,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TickLocate) Reset() {
+	*x = TickLocate{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TickLocate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TickLocate) ProtoMessage() {}
+
+func (x *TickLocate) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TickLocate.ProtoReflect.Descriptor instead.
+func (*TickLocate) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
+}
+
+func (x *TickLocate) GetShard() *ShardID {
+	if x != nil {
+		return x.Shard
+	}
+	return nil
+}
+
+func (x *TickLocate) GetOffsets() []int64 {
+	if x != nil {
+		return x.Offsets
+	}
+	return nil
+}
+
+type TicksLocated struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	End           *int64                 `protobuf:"varint,400,opt,name=end" json:"end,omitempty"`
+	Epochs        []int32                `protobuf:"varint,401,rep,packed,name=epochs" json:"epochs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TicksLocated) Reset() {
+	*x = TicksLocated{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TicksLocated) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TicksLocated) ProtoMessage() {}
+
+func (x *TicksLocated) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TicksLocated.ProtoReflect.Descriptor instead.
+func (*TicksLocated) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
+}
+
+func (x *TicksLocated) GetEnd() int64 {
+	if x != nil && x.End != nil {
+		return *x.End
+	}
+	return 0
+}
+
+func (x *TicksLocated) GetEpochs() []int32 {
+	if x != nil {
+		return x.Epochs
+	}
+	return nil
+}
+
 type ScheduleCheckpoint struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Journal       *int64                 `protobuf:"varint,330,opt,name=journal" json:"journal,omitempty"`
@@ -5881,7 +6369,7 @@ type ScheduleCheckpoint struct {
 
 func (x *ScheduleCheckpoint) Reset() {
 	*x = ScheduleCheckpoint{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5893,7 +6381,7 @@ func (x *ScheduleCheckpoint) String() string {
 func (*ScheduleCheckpoint) ProtoMessage() {}
 
 func (x *ScheduleCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5906,7 +6394,7 @@ func (x *ScheduleCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleCheckpoint.ProtoReflect.Descriptor instead.
 func (*ScheduleCheckpoint) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ScheduleCheckpoint) GetJournal() int64 {
@@ -5933,7 +6421,7 @@ type SchedulePageUpdate struct {
 
 func (x *SchedulePageUpdate) Reset() {
 	*x = SchedulePageUpdate{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5945,7 +6433,7 @@ func (x *SchedulePageUpdate) String() string {
 func (*SchedulePageUpdate) ProtoMessage() {}
 
 func (x *SchedulePageUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5958,7 +6446,7 @@ func (x *SchedulePageUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SchedulePageUpdate.ProtoReflect.Descriptor instead.
 func (*SchedulePageUpdate) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SchedulePageUpdate) GetTopic() []byte {
@@ -5981,13 +6469,14 @@ type ScheduleDefinition struct {
 	Timing        *ScheduleDefinition_Timing   `protobuf:"bytes,331,opt,name=timing" json:"timing,omitempty"`
 	Value         []byte                       `protobuf:"bytes,332,opt,name=value" json:"value,omitempty"`
 	Headers       []*ScheduleDefinition_Header `protobuf:"bytes,333,rep,name=headers" json:"headers,omitempty"`
+	Key           *string                      `protobuf:"bytes,400,opt,name=key" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ScheduleDefinition) Reset() {
 	*x = ScheduleDefinition{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5999,7 +6488,7 @@ func (x *ScheduleDefinition) String() string {
 func (*ScheduleDefinition) ProtoMessage() {}
 
 func (x *ScheduleDefinition) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6012,7 +6501,7 @@ func (x *ScheduleDefinition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleDefinition.ProtoReflect.Descriptor instead.
 func (*ScheduleDefinition) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ScheduleDefinition) GetName() string {
@@ -6043,6 +6532,13 @@ func (x *ScheduleDefinition) GetHeaders() []*ScheduleDefinition_Header {
 	return nil
 }
 
+func (x *ScheduleDefinition) GetKey() string {
+	if x != nil && x.Key != nil {
+		return *x.Key
+	}
+	return ""
+}
+
 type ShareSubscriptionQuery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tenant        *string                `protobuf:"bytes,300,opt,name=tenant" json:"tenant,omitempty"`
@@ -6056,7 +6552,7 @@ type ShareSubscriptionQuery struct {
 
 func (x *ShareSubscriptionQuery) Reset() {
 	*x = ShareSubscriptionQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6068,7 +6564,7 @@ func (x *ShareSubscriptionQuery) String() string {
 func (*ShareSubscriptionQuery) ProtoMessage() {}
 
 func (x *ShareSubscriptionQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6081,7 +6577,7 @@ func (x *ShareSubscriptionQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareSubscriptionQuery.ProtoReflect.Descriptor instead.
 func (*ShareSubscriptionQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ShareSubscriptionQuery) GetTenant() string {
@@ -6129,7 +6625,7 @@ type ShareSubscription struct {
 
 func (x *ShareSubscription) Reset() {
 	*x = ShareSubscription{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6141,7 +6637,7 @@ func (x *ShareSubscription) String() string {
 func (*ShareSubscription) ProtoMessage() {}
 
 func (x *ShareSubscription) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6154,7 +6650,7 @@ func (x *ShareSubscription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareSubscription.ProtoReflect.Descriptor instead.
 func (*ShareSubscription) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ShareSubscription) GetPartitions() int64 {
@@ -6183,7 +6679,7 @@ type WorkerLockRequest struct {
 
 func (x *WorkerLockRequest) Reset() {
 	*x = WorkerLockRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6195,7 +6691,7 @@ func (x *WorkerLockRequest) String() string {
 func (*WorkerLockRequest) ProtoMessage() {}
 
 func (x *WorkerLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6208,7 +6704,7 @@ func (x *WorkerLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerLockRequest.ProtoReflect.Descriptor instead.
 func (*WorkerLockRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *WorkerLockRequest) GetGroup() string {
@@ -6248,7 +6744,7 @@ type WorkerLockResponse struct {
 
 func (x *WorkerLockResponse) Reset() {
 	*x = WorkerLockResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6260,7 +6756,7 @@ func (x *WorkerLockResponse) String() string {
 func (*WorkerLockResponse) ProtoMessage() {}
 
 func (x *WorkerLockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6273,7 +6769,7 @@ func (x *WorkerLockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerLockResponse.ProtoReflect.Descriptor instead.
 func (*WorkerLockResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *WorkerLockResponse) GetRefused() bool {
@@ -6293,7 +6789,7 @@ type QueueRef struct {
 
 func (x *QueueRef) Reset() {
 	*x = QueueRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6305,7 +6801,7 @@ func (x *QueueRef) String() string {
 func (*QueueRef) ProtoMessage() {}
 
 func (x *QueueRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6318,7 +6814,7 @@ func (x *QueueRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueRef.ProtoReflect.Descriptor instead.
 func (*QueueRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *QueueRef) GetShard() *ShardID {
@@ -6348,7 +6844,7 @@ type QueueSeek struct {
 
 func (x *QueueSeek) Reset() {
 	*x = QueueSeek{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6360,7 +6856,7 @@ func (x *QueueSeek) String() string {
 func (*QueueSeek) ProtoMessage() {}
 
 func (x *QueueSeek) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6373,7 +6869,7 @@ func (x *QueueSeek) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSeek.ProtoReflect.Descriptor instead.
 func (*QueueSeek) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *QueueSeek) GetShard() *ShardID {
@@ -6420,7 +6916,7 @@ type QueueGroups struct {
 
 func (x *QueueGroups) Reset() {
 	*x = QueueGroups{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6432,7 +6928,7 @@ func (x *QueueGroups) String() string {
 func (*QueueGroups) ProtoMessage() {}
 
 func (x *QueueGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6445,7 +6941,7 @@ func (x *QueueGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueGroups.ProtoReflect.Descriptor instead.
 func (*QueueGroups) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *QueueGroups) GetGroups() map[string]*QueueInfo {
@@ -6486,7 +6982,7 @@ type QueueInfo struct {
 
 func (x *QueueInfo) Reset() {
 	*x = QueueInfo{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6498,7 +6994,7 @@ func (x *QueueInfo) String() string {
 func (*QueueInfo) ProtoMessage() {}
 
 func (x *QueueInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6511,7 +7007,7 @@ func (x *QueueInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueInfo.ProtoReflect.Descriptor instead.
 func (*QueueInfo) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *QueueInfo) GetPosition() int64 {
@@ -6688,7 +7184,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6700,7 +7196,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6713,7 +7209,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *DeadLetter) GetOffset() int64 {
@@ -6760,7 +7256,7 @@ type DeadLetterList struct {
 
 func (x *DeadLetterList) Reset() {
 	*x = DeadLetterList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6772,7 +7268,7 @@ func (x *DeadLetterList) String() string {
 func (*DeadLetterList) ProtoMessage() {}
 
 func (x *DeadLetterList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6785,7 +7281,7 @@ func (x *DeadLetterList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterList.ProtoReflect.Descriptor instead.
 func (*DeadLetterList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *DeadLetterList) GetValues() []*DeadLetter {
@@ -6807,7 +7303,7 @@ type DeadLetterCopy struct {
 
 func (x *DeadLetterCopy) Reset() {
 	*x = DeadLetterCopy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6819,7 +7315,7 @@ func (x *DeadLetterCopy) String() string {
 func (*DeadLetterCopy) ProtoMessage() {}
 
 func (x *DeadLetterCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6832,7 +7328,7 @@ func (x *DeadLetterCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterCopy.ProtoReflect.Descriptor instead.
 func (*DeadLetterCopy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *DeadLetterCopy) GetSource() *ShardID {
@@ -6875,7 +7371,7 @@ type DeadLetterQuery struct {
 
 func (x *DeadLetterQuery) Reset() {
 	*x = DeadLetterQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6887,7 +7383,7 @@ func (x *DeadLetterQuery) String() string {
 func (*DeadLetterQuery) ProtoMessage() {}
 
 func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6900,7 +7396,7 @@ func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterQuery.ProtoReflect.Descriptor instead.
 func (*DeadLetterQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *DeadLetterQuery) GetShard() *ShardID {
@@ -6942,7 +7438,7 @@ type BackupRead struct {
 
 func (x *BackupRead) Reset() {
 	*x = BackupRead{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6954,7 +7450,7 @@ func (x *BackupRead) String() string {
 func (*BackupRead) ProtoMessage() {}
 
 func (x *BackupRead) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6967,7 +7463,7 @@ func (x *BackupRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRead.ProtoReflect.Descriptor instead.
 func (*BackupRead) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *BackupRead) GetLog() *ShardID {
@@ -7001,7 +7497,7 @@ type BackupCut struct {
 
 func (x *BackupCut) Reset() {
 	*x = BackupCut{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7013,7 +7509,7 @@ func (x *BackupCut) String() string {
 func (*BackupCut) ProtoMessage() {}
 
 func (x *BackupCut) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7026,7 +7522,7 @@ func (x *BackupCut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupCut.ProtoReflect.Descriptor instead.
 func (*BackupCut) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *BackupCut) GetLog() *ShardID {
@@ -7055,7 +7551,7 @@ type LagRequest struct {
 
 func (x *LagRequest) Reset() {
 	*x = LagRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7067,7 +7563,7 @@ func (x *LagRequest) String() string {
 func (*LagRequest) ProtoMessage() {}
 
 func (x *LagRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7080,7 +7576,7 @@ func (x *LagRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagRequest.ProtoReflect.Descriptor instead.
 func (*LagRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *LagRequest) GetGroup() string {
@@ -7120,7 +7616,7 @@ type LagResponse struct {
 
 func (x *LagResponse) Reset() {
 	*x = LagResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7132,7 +7628,7 @@ func (x *LagResponse) String() string {
 func (*LagResponse) ProtoMessage() {}
 
 func (x *LagResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7145,7 +7641,7 @@ func (x *LagResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagResponse.ProtoReflect.Descriptor instead.
 func (*LagResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *LagResponse) GetSeries() []*LagResponse_Series {
@@ -7169,7 +7665,7 @@ type NodeActivity struct {
 
 func (x *NodeActivity) Reset() {
 	*x = NodeActivity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7181,7 +7677,7 @@ func (x *NodeActivity) String() string {
 func (*NodeActivity) ProtoMessage() {}
 
 func (x *NodeActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7194,7 +7690,7 @@ func (x *NodeActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity.ProtoReflect.Descriptor instead.
 func (*NodeActivity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *NodeActivity) GetRecordsIn() float64 {
@@ -7250,7 +7746,7 @@ type SignedRequest struct {
 
 func (x *SignedRequest) Reset() {
 	*x = SignedRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7262,7 +7758,7 @@ func (x *SignedRequest) String() string {
 func (*SignedRequest) ProtoMessage() {}
 
 func (x *SignedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7275,7 +7771,7 @@ func (x *SignedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedRequest.ProtoReflect.Descriptor instead.
 func (*SignedRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *SignedRequest) GetTenant() string {
@@ -7309,7 +7805,7 @@ type SecretKey struct {
 
 func (x *SecretKey) Reset() {
 	*x = SecretKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7321,7 +7817,7 @@ func (x *SecretKey) String() string {
 func (*SecretKey) ProtoMessage() {}
 
 func (x *SecretKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7334,7 +7830,7 @@ func (x *SecretKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecretKey.ProtoReflect.Descriptor instead.
 func (*SecretKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *SecretKey) GetCredential() string {
@@ -7362,7 +7858,7 @@ type FeedRequest struct {
 
 func (x *FeedRequest) Reset() {
 	*x = FeedRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7374,7 +7870,7 @@ func (x *FeedRequest) String() string {
 func (*FeedRequest) ProtoMessage() {}
 
 func (x *FeedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7387,7 +7883,7 @@ func (x *FeedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedRequest.ProtoReflect.Descriptor instead.
 func (*FeedRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *FeedRequest) GetVersion() uint64 {
@@ -7423,7 +7919,7 @@ type FeedResponse struct {
 
 func (x *FeedResponse) Reset() {
 	*x = FeedResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7435,7 +7931,7 @@ func (x *FeedResponse) String() string {
 func (*FeedResponse) ProtoMessage() {}
 
 func (x *FeedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7448,7 +7944,7 @@ func (x *FeedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedResponse.ProtoReflect.Descriptor instead.
 func (*FeedResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *FeedResponse) GetMembers() []*Member {
@@ -7488,7 +7984,7 @@ type MemberList struct {
 
 func (x *MemberList) Reset() {
 	*x = MemberList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7500,7 +7996,7 @@ func (x *MemberList) String() string {
 func (*MemberList) ProtoMessage() {}
 
 func (x *MemberList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7513,7 +8009,7 @@ func (x *MemberList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberList.ProtoReflect.Descriptor instead.
 func (*MemberList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *MemberList) GetMembers() []*Member {
@@ -7534,7 +8030,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7546,7 +8042,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7559,7 +8055,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Member) GetId() string {
@@ -7595,7 +8091,7 @@ type Leadership struct {
 
 func (x *Leadership) Reset() {
 	*x = Leadership{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7607,7 +8103,7 @@ func (x *Leadership) String() string {
 func (*Leadership) ProtoMessage() {}
 
 func (x *Leadership) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7620,7 +8116,7 @@ func (x *Leadership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leadership.ProtoReflect.Descriptor instead.
 func (*Leadership) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Leadership) GetLeader() string {
@@ -7664,7 +8160,7 @@ type Proposal struct {
 
 func (x *Proposal) Reset() {
 	*x = Proposal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7676,7 +8172,7 @@ func (x *Proposal) String() string {
 func (*Proposal) ProtoMessage() {}
 
 func (x *Proposal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7689,7 +8185,7 @@ func (x *Proposal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal.ProtoReflect.Descriptor instead.
 func (*Proposal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *Proposal) GetRequestId() string {
@@ -7742,7 +8238,7 @@ type ClientCredential struct {
 
 func (x *ClientCredential) Reset() {
 	*x = ClientCredential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7754,7 +8250,7 @@ func (x *ClientCredential) String() string {
 func (*ClientCredential) ProtoMessage() {}
 
 func (x *ClientCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7767,7 +8263,7 @@ func (x *ClientCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientCredential.ProtoReflect.Descriptor instead.
 func (*ClientCredential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *ClientCredential) GetAddress() string {
@@ -7902,7 +8398,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7914,7 +8410,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7927,7 +8423,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *Command) GetCommand() isCommand_Command {
@@ -9036,7 +9532,7 @@ type ChangeSQSQueue struct {
 
 func (x *ChangeSQSQueue) Reset() {
 	*x = ChangeSQSQueue{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9048,7 +9544,7 @@ func (x *ChangeSQSQueue) String() string {
 func (*ChangeSQSQueue) ProtoMessage() {}
 
 func (x *ChangeSQSQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9061,7 +9557,7 @@ func (x *ChangeSQSQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeSQSQueue.ProtoReflect.Descriptor instead.
 func (*ChangeSQSQueue) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ChangeSQSQueue) GetAction() uint32 {
@@ -9123,7 +9619,7 @@ type EnableKeyPairs struct {
 
 func (x *EnableKeyPairs) Reset() {
 	*x = EnableKeyPairs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9135,7 +9631,7 @@ func (x *EnableKeyPairs) String() string {
 func (*EnableKeyPairs) ProtoMessage() {}
 
 func (x *EnableKeyPairs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9148,7 +9644,7 @@ func (x *EnableKeyPairs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnableKeyPairs.ProtoReflect.Descriptor instead.
 func (*EnableKeyPairs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *EnableKeyPairs) GetTenant() string {
@@ -9175,7 +9671,7 @@ type AbandonShard struct {
 
 func (x *AbandonShard) Reset() {
 	*x = AbandonShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9187,7 +9683,7 @@ func (x *AbandonShard) String() string {
 func (*AbandonShard) ProtoMessage() {}
 
 func (x *AbandonShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9200,7 +9696,7 @@ func (x *AbandonShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonShard.ProtoReflect.Descriptor instead.
 func (*AbandonShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *AbandonShard) GetTopic() []byte {
@@ -9227,7 +9723,7 @@ type ActivateSigningKey struct {
 
 func (x *ActivateSigningKey) Reset() {
 	*x = ActivateSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9239,7 +9735,7 @@ func (x *ActivateSigningKey) String() string {
 func (*ActivateSigningKey) ProtoMessage() {}
 
 func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9252,7 +9748,7 @@ func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateSigningKey.ProtoReflect.Descriptor instead.
 func (*ActivateSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *ActivateSigningKey) GetTenant() string {
@@ -9278,7 +9774,7 @@ type AllocateProducerIDs struct {
 
 func (x *AllocateProducerIDs) Reset() {
 	*x = AllocateProducerIDs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9290,7 +9786,7 @@ func (x *AllocateProducerIDs) String() string {
 func (*AllocateProducerIDs) ProtoMessage() {}
 
 func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9303,7 +9799,7 @@ func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocateProducerIDs.ProtoReflect.Descriptor instead.
 func (*AllocateProducerIDs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *AllocateProducerIDs) GetCount() int32 {
@@ -9329,7 +9825,7 @@ type AlterCredentials struct {
 
 func (x *AlterCredentials) Reset() {
 	*x = AlterCredentials{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9341,7 +9837,7 @@ func (x *AlterCredentials) String() string {
 func (*AlterCredentials) ProtoMessage() {}
 
 func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9354,7 +9850,7 @@ func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterCredentials.ProtoReflect.Descriptor instead.
 func (*AlterCredentials) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *AlterCredentials) GetTenant() string {
@@ -9423,7 +9919,7 @@ type AlterPartitions struct {
 
 func (x *AlterPartitions) Reset() {
 	*x = AlterPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9435,7 +9931,7 @@ func (x *AlterPartitions) String() string {
 func (*AlterPartitions) ProtoMessage() {}
 
 func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9448,7 +9944,7 @@ func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterPartitions.ProtoReflect.Descriptor instead.
 func (*AlterPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *AlterPartitions) GetBroker() int32 {
@@ -9475,7 +9971,7 @@ type ChangeACLs struct {
 
 func (x *ChangeACLs) Reset() {
 	*x = ChangeACLs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9487,7 +9983,7 @@ func (x *ChangeACLs) String() string {
 func (*ChangeACLs) ProtoMessage() {}
 
 func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9500,7 +9996,7 @@ func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeACLs.ProtoReflect.Descriptor instead.
 func (*ChangeACLs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *ChangeACLs) GetRemove() []*Policy {
@@ -9529,7 +10025,7 @@ type CreateLogin struct {
 
 func (x *CreateLogin) Reset() {
 	*x = CreateLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9541,7 +10037,7 @@ func (x *CreateLogin) String() string {
 func (*CreateLogin) ProtoMessage() {}
 
 func (x *CreateLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9554,7 +10050,7 @@ func (x *CreateLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLogin.ProtoReflect.Descriptor instead.
 func (*CreateLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *CreateLogin) GetLogin() *Login {
@@ -9596,7 +10092,7 @@ type CreateNamespace struct {
 
 func (x *CreateNamespace) Reset() {
 	*x = CreateNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9608,7 +10104,7 @@ func (x *CreateNamespace) String() string {
 func (*CreateNamespace) ProtoMessage() {}
 
 func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9621,7 +10117,7 @@ func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNamespace.ProtoReflect.Descriptor instead.
 func (*CreateNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *CreateNamespace) GetTenant() string {
@@ -9655,7 +10151,7 @@ type CreatePartitions struct {
 
 func (x *CreatePartitions) Reset() {
 	*x = CreatePartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9667,7 +10163,7 @@ func (x *CreatePartitions) String() string {
 func (*CreatePartitions) ProtoMessage() {}
 
 func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9680,7 +10176,7 @@ func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePartitions.ProtoReflect.Descriptor instead.
 func (*CreatePartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *CreatePartitions) GetTopics() []*NewPartitions {
@@ -9707,7 +10203,7 @@ type CreateResources struct {
 
 func (x *CreateResources) Reset() {
 	*x = CreateResources{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9719,7 +10215,7 @@ func (x *CreateResources) String() string {
 func (*CreateResources) ProtoMessage() {}
 
 func (x *CreateResources) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9732,7 +10228,7 @@ func (x *CreateResources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResources.ProtoReflect.Descriptor instead.
 func (*CreateResources) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *CreateResources) GetStreams() []*NewStream {
@@ -9758,7 +10254,7 @@ type CreateStreams struct {
 
 func (x *CreateStreams) Reset() {
 	*x = CreateStreams{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9770,7 +10266,7 @@ func (x *CreateStreams) String() string {
 func (*CreateStreams) ProtoMessage() {}
 
 func (x *CreateStreams) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9783,7 +10279,7 @@ func (x *CreateStreams) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreams.ProtoReflect.Descriptor instead.
 func (*CreateStreams) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *CreateStreams) GetStreams() []*NewStream {
@@ -9804,7 +10300,7 @@ type CreateTenant struct {
 
 func (x *CreateTenant) Reset() {
 	*x = CreateTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9816,7 +10312,7 @@ func (x *CreateTenant) String() string {
 func (*CreateTenant) ProtoMessage() {}
 
 func (x *CreateTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9829,7 +10325,7 @@ func (x *CreateTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenant.ProtoReflect.Descriptor instead.
 func (*CreateTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *CreateTenant) GetName() string {
@@ -9863,7 +10359,7 @@ type CreateTopics struct {
 
 func (x *CreateTopics) Reset() {
 	*x = CreateTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9875,7 +10371,7 @@ func (x *CreateTopics) String() string {
 func (*CreateTopics) ProtoMessage() {}
 
 func (x *CreateTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9888,7 +10384,7 @@ func (x *CreateTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTopics.ProtoReflect.Descriptor instead.
 func (*CreateTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *CreateTopics) GetTopics() []*NewTopic {
@@ -9918,7 +10414,7 @@ type CreateUser struct {
 
 func (x *CreateUser) Reset() {
 	*x = CreateUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9930,7 +10426,7 @@ func (x *CreateUser) String() string {
 func (*CreateUser) ProtoMessage() {}
 
 func (x *CreateUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9943,7 +10439,7 @@ func (x *CreateUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUser.ProtoReflect.Descriptor instead.
 func (*CreateUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *CreateUser) GetUser() *User {
@@ -9993,7 +10489,7 @@ type DeleteCache struct {
 
 func (x *DeleteCache) Reset() {
 	*x = DeleteCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10005,7 +10501,7 @@ func (x *DeleteCache) String() string {
 func (*DeleteCache) ProtoMessage() {}
 
 func (x *DeleteCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10018,7 +10514,7 @@ func (x *DeleteCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCache.ProtoReflect.Descriptor instead.
 func (*DeleteCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *DeleteCache) GetTenant() string {
@@ -10058,7 +10554,7 @@ type DeleteGrouping struct {
 
 func (x *DeleteGrouping) Reset() {
 	*x = DeleteGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10070,7 +10566,7 @@ func (x *DeleteGrouping) String() string {
 func (*DeleteGrouping) ProtoMessage() {}
 
 func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10083,7 +10579,7 @@ func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGrouping.ProtoReflect.Descriptor instead.
 func (*DeleteGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *DeleteGrouping) GetGrouping() *Grouping {
@@ -10103,7 +10599,7 @@ type DeleteIssuer struct {
 
 func (x *DeleteIssuer) Reset() {
 	*x = DeleteIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10115,7 +10611,7 @@ func (x *DeleteIssuer) String() string {
 func (*DeleteIssuer) ProtoMessage() {}
 
 func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10128,7 +10624,7 @@ func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteIssuer.ProtoReflect.Descriptor instead.
 func (*DeleteIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *DeleteIssuer) GetTenant() string {
@@ -10155,7 +10651,7 @@ type DeleteNamespace struct {
 
 func (x *DeleteNamespace) Reset() {
 	*x = DeleteNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10167,7 +10663,7 @@ func (x *DeleteNamespace) String() string {
 func (*DeleteNamespace) ProtoMessage() {}
 
 func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10180,7 +10676,7 @@ func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespace.ProtoReflect.Descriptor instead.
 func (*DeleteNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *DeleteNamespace) GetTenant() string {
@@ -10206,7 +10702,7 @@ type DeletePolicy struct {
 
 func (x *DeletePolicy) Reset() {
 	*x = DeletePolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10218,7 +10714,7 @@ func (x *DeletePolicy) String() string {
 func (*DeletePolicy) ProtoMessage() {}
 
 func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10231,7 +10727,7 @@ func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePolicy.ProtoReflect.Descriptor instead.
 func (*DeletePolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *DeletePolicy) GetPolicy() *Policy {
@@ -10250,7 +10746,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10262,7 +10758,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10275,7 +10771,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *DeleteTenant) GetName() string {
@@ -10294,7 +10790,7 @@ type DeleteTopics struct {
 
 func (x *DeleteTopics) Reset() {
 	*x = DeleteTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10306,7 +10802,7 @@ func (x *DeleteTopics) String() string {
 func (*DeleteTopics) ProtoMessage() {}
 
 func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10319,7 +10815,7 @@ func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTopics.ProtoReflect.Descriptor instead.
 func (*DeleteTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *DeleteTopics) GetTopics() []*TopicRef {
@@ -10339,7 +10835,7 @@ type DeleteUser struct {
 
 func (x *DeleteUser) Reset() {
 	*x = DeleteUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10351,7 +10847,7 @@ func (x *DeleteUser) String() string {
 func (*DeleteUser) ProtoMessage() {}
 
 func (x *DeleteUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10364,7 +10860,7 @@ func (x *DeleteUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUser.ProtoReflect.Descriptor instead.
 func (*DeleteUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *DeleteUser) GetTenant() string {
@@ -10391,7 +10887,7 @@ type DrainNode struct {
 
 func (x *DrainNode) Reset() {
 	*x = DrainNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10403,7 +10899,7 @@ func (x *DrainNode) String() string {
 func (*DrainNode) ProtoMessage() {}
 
 func (x *DrainNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10416,7 +10912,7 @@ func (x *DrainNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNode.ProtoReflect.Descriptor instead.
 func (*DrainNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *DrainNode) GetId() string {
@@ -10442,7 +10938,7 @@ type FinalizeFeature struct {
 
 func (x *FinalizeFeature) Reset() {
 	*x = FinalizeFeature{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10454,7 +10950,7 @@ func (x *FinalizeFeature) String() string {
 func (*FinalizeFeature) ProtoMessage() {}
 
 func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10467,7 +10963,7 @@ func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeFeature.ProtoReflect.Descriptor instead.
 func (*FinalizeFeature) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *FinalizeFeature) GetFeature() uint32 {
@@ -10486,7 +10982,7 @@ type FinalizeMetadataVersion struct {
 
 func (x *FinalizeMetadataVersion) Reset() {
 	*x = FinalizeMetadataVersion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10498,7 +10994,7 @@ func (x *FinalizeMetadataVersion) String() string {
 func (*FinalizeMetadataVersion) ProtoMessage() {}
 
 func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10511,7 +11007,7 @@ func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeMetadataVersion.ProtoReflect.Descriptor instead.
 func (*FinalizeMetadataVersion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *FinalizeMetadataVersion) GetVersion() uint32 {
@@ -10535,7 +11031,7 @@ type InitializeTenant struct {
 
 func (x *InitializeTenant) Reset() {
 	*x = InitializeTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10547,7 +11043,7 @@ func (x *InitializeTenant) String() string {
 func (*InitializeTenant) ProtoMessage() {}
 
 func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10560,7 +11056,7 @@ func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitializeTenant.ProtoReflect.Descriptor instead.
 func (*InitializeTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *InitializeTenant) GetName() string {
@@ -10615,7 +11111,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10627,7 +11123,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10640,7 +11136,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{152}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *MoveShards) GetMoves() []*ShardMove {
@@ -10666,7 +11162,7 @@ type PausePlacement struct {
 
 func (x *PausePlacement) Reset() {
 	*x = PausePlacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10678,7 +11174,7 @@ func (x *PausePlacement) String() string {
 func (*PausePlacement) ProtoMessage() {}
 
 func (x *PausePlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10691,7 +11187,7 @@ func (x *PausePlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausePlacement.ProtoReflect.Descriptor instead.
 func (*PausePlacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{153}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *PausePlacement) GetPaused() bool {
@@ -10712,7 +11208,7 @@ type PlaceCache struct {
 
 func (x *PlaceCache) Reset() {
 	*x = PlaceCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10724,7 +11220,7 @@ func (x *PlaceCache) String() string {
 func (*PlaceCache) ProtoMessage() {}
 
 func (x *PlaceCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10737,7 +11233,7 @@ func (x *PlaceCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceCache.ProtoReflect.Descriptor instead.
 func (*PlaceCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{154}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *PlaceCache) GetTenant() string {
@@ -10770,7 +11266,7 @@ type PutGrouping struct {
 
 func (x *PutGrouping) Reset() {
 	*x = PutGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10782,7 +11278,7 @@ func (x *PutGrouping) String() string {
 func (*PutGrouping) ProtoMessage() {}
 
 func (x *PutGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10795,7 +11291,7 @@ func (x *PutGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutGrouping.ProtoReflect.Descriptor instead.
 func (*PutGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{155}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *PutGrouping) GetGrouping() *Grouping {
@@ -10816,7 +11312,7 @@ type PutIssuer struct {
 
 func (x *PutIssuer) Reset() {
 	*x = PutIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10828,7 +11324,7 @@ func (x *PutIssuer) String() string {
 func (*PutIssuer) ProtoMessage() {}
 
 func (x *PutIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10841,7 +11337,7 @@ func (x *PutIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutIssuer.ProtoReflect.Descriptor instead.
 func (*PutIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{156}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *PutIssuer) GetTenant() string {
@@ -10874,7 +11370,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10886,7 +11382,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10899,7 +11395,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{157}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *PutPolicy) GetPolicy() *Policy {
@@ -10919,7 +11415,7 @@ type PutSigningKey struct {
 
 func (x *PutSigningKey) Reset() {
 	*x = PutSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10931,7 +11427,7 @@ func (x *PutSigningKey) String() string {
 func (*PutSigningKey) ProtoMessage() {}
 
 func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10944,7 +11440,7 @@ func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSigningKey.ProtoReflect.Descriptor instead.
 func (*PutSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{158}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *PutSigningKey) GetTenant() string {
@@ -10970,7 +11466,7 @@ type ReassignPartitions struct {
 
 func (x *ReassignPartitions) Reset() {
 	*x = ReassignPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10982,7 +11478,7 @@ func (x *ReassignPartitions) String() string {
 func (*ReassignPartitions) ProtoMessage() {}
 
 func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10995,7 +11491,7 @@ func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReassignPartitions.ProtoReflect.Descriptor instead.
 func (*ReassignPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{159}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *ReassignPartitions) GetChanges() []*Reassignment {
@@ -11019,7 +11515,7 @@ type RefreshLogin struct {
 
 func (x *RefreshLogin) Reset() {
 	*x = RefreshLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11031,7 +11527,7 @@ func (x *RefreshLogin) String() string {
 func (*RefreshLogin) ProtoMessage() {}
 
 func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11044,7 +11540,7 @@ func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshLogin.ProtoReflect.Descriptor instead.
 func (*RefreshLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{160}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *RefreshLogin) GetTenant() string {
@@ -11114,7 +11610,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11126,7 +11622,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11139,7 +11635,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{161}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *RegisterNode) GetId() string {
@@ -11272,7 +11768,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11284,7 +11780,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11297,7 +11793,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{162}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *RemoveNode) GetId() string {
@@ -11331,7 +11827,7 @@ type RevokeNode struct {
 
 func (x *RevokeNode) Reset() {
 	*x = RevokeNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11343,7 +11839,7 @@ func (x *RevokeNode) String() string {
 func (*RevokeNode) ProtoMessage() {}
 
 func (x *RevokeNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11356,7 +11852,7 @@ func (x *RevokeNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeNode.ProtoReflect.Descriptor instead.
 func (*RevokeNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{163}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *RevokeNode) GetId() string {
@@ -11383,7 +11879,7 @@ type ReportLostReplicas struct {
 
 func (x *ReportLostReplicas) Reset() {
 	*x = ReportLostReplicas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11395,7 +11891,7 @@ func (x *ReportLostReplicas) String() string {
 func (*ReportLostReplicas) ProtoMessage() {}
 
 func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11408,7 +11904,7 @@ func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLostReplicas.ProtoReflect.Descriptor instead.
 func (*ReportLostReplicas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{164}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *ReportLostReplicas) GetBroker() int32 {
@@ -11435,7 +11931,7 @@ type ReportMissingLogs struct {
 
 func (x *ReportMissingLogs) Reset() {
 	*x = ReportMissingLogs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11447,7 +11943,7 @@ func (x *ReportMissingLogs) String() string {
 func (*ReportMissingLogs) ProtoMessage() {}
 
 func (x *ReportMissingLogs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11460,7 +11956,7 @@ func (x *ReportMissingLogs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMissingLogs.ProtoReflect.Descriptor instead.
 func (*ReportMissingLogs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *ReportMissingLogs) GetBroker() int32 {
@@ -11487,7 +11983,7 @@ type MissingLog struct {
 
 func (x *MissingLog) Reset() {
 	*x = MissingLog{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11499,7 +11995,7 @@ func (x *MissingLog) String() string {
 func (*MissingLog) ProtoMessage() {}
 
 func (x *MissingLog) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11512,7 +12008,7 @@ func (x *MissingLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingLog.ProtoReflect.Descriptor instead.
 func (*MissingLog) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{166}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *MissingLog) GetShard() *ShardID {
@@ -11539,7 +12035,7 @@ type ReportLaterEpochs struct {
 
 func (x *ReportLaterEpochs) Reset() {
 	*x = ReportLaterEpochs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11551,7 +12047,7 @@ func (x *ReportLaterEpochs) String() string {
 func (*ReportLaterEpochs) ProtoMessage() {}
 
 func (x *ReportLaterEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11564,7 +12060,7 @@ func (x *ReportLaterEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLaterEpochs.ProtoReflect.Descriptor instead.
 func (*ReportLaterEpochs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *ReportLaterEpochs) GetBroker() int32 {
@@ -11591,7 +12087,7 @@ type LaterEpoch struct {
 
 func (x *LaterEpoch) Reset() {
 	*x = LaterEpoch{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11603,7 +12099,7 @@ func (x *LaterEpoch) String() string {
 func (*LaterEpoch) ProtoMessage() {}
 
 func (x *LaterEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11616,7 +12112,7 @@ func (x *LaterEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaterEpoch.ProtoReflect.Descriptor instead.
 func (*LaterEpoch) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *LaterEpoch) GetShard() *ShardID {
@@ -11643,7 +12139,7 @@ type RetireSigningKey struct {
 
 func (x *RetireSigningKey) Reset() {
 	*x = RetireSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11655,7 +12151,7 @@ func (x *RetireSigningKey) String() string {
 func (*RetireSigningKey) ProtoMessage() {}
 
 func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11668,7 +12164,7 @@ func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireSigningKey.ProtoReflect.Descriptor instead.
 func (*RetireSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *RetireSigningKey) GetTenant() string {
@@ -11694,7 +12190,7 @@ type RevokePrincipal struct {
 
 func (x *RevokePrincipal) Reset() {
 	*x = RevokePrincipal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11706,7 +12202,7 @@ func (x *RevokePrincipal) String() string {
 func (*RevokePrincipal) ProtoMessage() {}
 
 func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11719,7 +12215,7 @@ func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokePrincipal.ProtoReflect.Descriptor instead.
 func (*RevokePrincipal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{170}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *RevokePrincipal) GetRevocation() *Revocation {
@@ -11739,7 +12235,7 @@ type SetClientQuotas struct {
 
 func (x *SetClientQuotas) Reset() {
 	*x = SetClientQuotas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11751,7 +12247,7 @@ func (x *SetClientQuotas) String() string {
 func (*SetClientQuotas) ProtoMessage() {}
 
 func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11764,7 +12260,7 @@ func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClientQuotas.ProtoReflect.Descriptor instead.
 func (*SetClientQuotas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{171}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *SetClientQuotas) GetChanges() []*QuotaChange {
@@ -11795,7 +12291,7 @@ type SetGroupConfig struct {
 
 func (x *SetGroupConfig) Reset() {
 	*x = SetGroupConfig{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11807,7 +12303,7 @@ func (x *SetGroupConfig) String() string {
 func (*SetGroupConfig) ProtoMessage() {}
 
 func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11820,7 +12316,7 @@ func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGroupConfig.ProtoReflect.Descriptor instead.
 func (*SetGroupConfig) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{172}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *SetGroupConfig) GetTenant() string {
@@ -11876,7 +12372,7 @@ type DeadLetterGrant struct {
 
 func (x *DeadLetterGrant) Reset() {
 	*x = DeadLetterGrant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11888,7 +12384,7 @@ func (x *DeadLetterGrant) String() string {
 func (*DeadLetterGrant) ProtoMessage() {}
 
 func (x *DeadLetterGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11901,7 +12397,7 @@ func (x *DeadLetterGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterGrant.ProtoReflect.Descriptor instead.
 func (*DeadLetterGrant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{173}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *DeadLetterGrant) GetTopic() string {
@@ -11935,7 +12431,7 @@ type SetNodeSettings struct {
 
 func (x *SetNodeSettings) Reset() {
 	*x = SetNodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11947,7 +12443,7 @@ func (x *SetNodeSettings) String() string {
 func (*SetNodeSettings) ProtoMessage() {}
 
 func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11960,7 +12456,7 @@ func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeSettings.ProtoReflect.Descriptor instead.
 func (*SetNodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{174}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *SetNodeSettings) GetId() string {
@@ -11992,7 +12488,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12004,7 +12500,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12017,7 +12513,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{175}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *SetQuota) GetScope() *Scope {
@@ -12079,7 +12575,7 @@ type SetTopicConfigs struct {
 
 func (x *SetTopicConfigs) Reset() {
 	*x = SetTopicConfigs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12091,7 +12587,7 @@ func (x *SetTopicConfigs) String() string {
 func (*SetTopicConfigs) ProtoMessage() {}
 
 func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12104,7 +12600,7 @@ func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicConfigs.ProtoReflect.Descriptor instead.
 func (*SetTopicConfigs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{176}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *SetTopicConfigs) GetTopics() []*TopicConfigChange {
@@ -12132,7 +12628,7 @@ type SetTopicDefaults struct {
 
 func (x *SetTopicDefaults) Reset() {
 	*x = SetTopicDefaults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12144,7 +12640,7 @@ func (x *SetTopicDefaults) String() string {
 func (*SetTopicDefaults) ProtoMessage() {}
 
 func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12157,7 +12653,7 @@ func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicDefaults.ProtoReflect.Descriptor instead.
 func (*SetTopicDefaults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{177}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *SetTopicDefaults) GetChanges() []*ConfigChange {
@@ -12190,7 +12686,7 @@ type StartRebalance struct {
 
 func (x *StartRebalance) Reset() {
 	*x = StartRebalance{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12202,7 +12698,7 @@ func (x *StartRebalance) String() string {
 func (*StartRebalance) ProtoMessage() {}
 
 func (x *StartRebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12215,7 +12711,7 @@ func (x *StartRebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRebalance.ProtoReflect.Descriptor instead.
 func (*StartRebalance) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{178}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *StartRebalance) GetUnpin() bool {
@@ -12236,7 +12732,7 @@ type StopNode struct {
 
 func (x *StopNode) Reset() {
 	*x = StopNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12248,7 +12744,7 @@ func (x *StopNode) String() string {
 func (*StopNode) ProtoMessage() {}
 
 func (x *StopNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12261,7 +12757,7 @@ func (x *StopNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopNode.ProtoReflect.Descriptor instead.
 func (*StopNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *StopNode) GetBroker() int32 {
@@ -12295,7 +12791,7 @@ type ThrottleMoves struct {
 
 func (x *ThrottleMoves) Reset() {
 	*x = ThrottleMoves{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12307,7 +12803,7 @@ func (x *ThrottleMoves) String() string {
 func (*ThrottleMoves) ProtoMessage() {}
 
 func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12320,7 +12816,7 @@ func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleMoves.ProtoReflect.Descriptor instead.
 func (*ThrottleMoves) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{180}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *ThrottleMoves) GetBytesPerSecond() int64 {
@@ -12348,7 +12844,7 @@ type ThrottleNode struct {
 
 func (x *ThrottleNode) Reset() {
 	*x = ThrottleNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12360,7 +12856,7 @@ func (x *ThrottleNode) String() string {
 func (*ThrottleNode) ProtoMessage() {}
 
 func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12373,7 +12869,7 @@ func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleNode.ProtoReflect.Descriptor instead.
 func (*ThrottleNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{181}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *ThrottleNode) GetBroker() int32 {
@@ -12411,7 +12907,7 @@ type UpdateCache struct {
 
 func (x *UpdateCache) Reset() {
 	*x = UpdateCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12423,7 +12919,7 @@ func (x *UpdateCache) String() string {
 func (*UpdateCache) ProtoMessage() {}
 
 func (x *UpdateCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12436,7 +12932,7 @@ func (x *UpdateCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateCache.ProtoReflect.Descriptor instead.
 func (*UpdateCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{182}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *UpdateCache) GetTenant() string {
@@ -12496,7 +12992,7 @@ type UpdateStream struct {
 
 func (x *UpdateStream) Reset() {
 	*x = UpdateStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12508,7 +13004,7 @@ func (x *UpdateStream) String() string {
 func (*UpdateStream) ProtoMessage() {}
 
 func (x *UpdateStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12521,7 +13017,7 @@ func (x *UpdateStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStream.ProtoReflect.Descriptor instead.
 func (*UpdateStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{183}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *UpdateStream) GetStream() *TopicRef {
@@ -12588,7 +13084,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12600,7 +13096,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12613,7 +13109,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{184}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *Credential) GetId() string {
@@ -12684,7 +13180,7 @@ type PartitionChange struct {
 
 func (x *PartitionChange) Reset() {
 	*x = PartitionChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12696,7 +13192,7 @@ func (x *PartitionChange) String() string {
 func (*PartitionChange) ProtoMessage() {}
 
 func (x *PartitionChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12709,7 +13205,7 @@ func (x *PartitionChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionChange.ProtoReflect.Descriptor instead.
 func (*PartitionChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{185}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *PartitionChange) GetTopic() []byte {
@@ -12806,7 +13302,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12818,7 +13314,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12831,7 +13327,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{186}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *Login) GetTenant() string {
@@ -12908,7 +13404,7 @@ type NewPartitions struct {
 
 func (x *NewPartitions) Reset() {
 	*x = NewPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12920,7 +13416,7 @@ func (x *NewPartitions) String() string {
 func (*NewPartitions) ProtoMessage() {}
 
 func (x *NewPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12933,7 +13429,7 @@ func (x *NewPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewPartitions.ProtoReflect.Descriptor instead.
 func (*NewPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{187}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *NewPartitions) GetTopic() *TopicRef {
@@ -12975,7 +13471,7 @@ type NewStream struct {
 
 func (x *NewStream) Reset() {
 	*x = NewStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12987,7 +13483,7 @@ func (x *NewStream) String() string {
 func (*NewStream) ProtoMessage() {}
 
 func (x *NewStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13000,7 +13496,7 @@ func (x *NewStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewStream.ProtoReflect.Descriptor instead.
 func (*NewStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{188}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *NewStream) GetTopicRef() *TopicRef {
@@ -13089,7 +13585,7 @@ type NewCache struct {
 
 func (x *NewCache) Reset() {
 	*x = NewCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13101,7 +13597,7 @@ func (x *NewCache) String() string {
 func (*NewCache) ProtoMessage() {}
 
 func (x *NewCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13114,7 +13610,7 @@ func (x *NewCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCache.ProtoReflect.Descriptor instead.
 func (*NewCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{189}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *NewCache) GetTopicRef() *TopicRef {
@@ -13183,7 +13679,7 @@ type NewSigningKey struct {
 
 func (x *NewSigningKey) Reset() {
 	*x = NewSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13195,7 +13691,7 @@ func (x *NewSigningKey) String() string {
 func (*NewSigningKey) ProtoMessage() {}
 
 func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13208,7 +13704,7 @@ func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSigningKey.ProtoReflect.Descriptor instead.
 func (*NewSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{190}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *NewSigningKey) GetId() string {
@@ -13246,7 +13742,7 @@ type NewTopic struct {
 
 func (x *NewTopic) Reset() {
 	*x = NewTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13258,7 +13754,7 @@ func (x *NewTopic) String() string {
 func (*NewTopic) ProtoMessage() {}
 
 func (x *NewTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13271,7 +13767,7 @@ func (x *NewTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewTopic.ProtoReflect.Descriptor instead.
 func (*NewTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{191}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *NewTopic) GetId() []byte {
@@ -13376,7 +13872,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13388,7 +13884,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13401,7 +13897,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{192}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *User) GetTenant() string {
@@ -13437,7 +13933,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13449,7 +13945,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13462,7 +13958,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{193}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *Policy) GetTenant() string {
@@ -13504,7 +14000,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13516,7 +14012,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13529,7 +14025,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{194}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -13565,7 +14061,7 @@ type TopicRef struct {
 
 func (x *TopicRef) Reset() {
 	*x = TopicRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13577,7 +14073,7 @@ func (x *TopicRef) String() string {
 func (*TopicRef) ProtoMessage() {}
 
 func (x *TopicRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13590,7 +14086,7 @@ func (x *TopicRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRef.ProtoReflect.Descriptor instead.
 func (*TopicRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{195}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *TopicRef) GetId() []byte {
@@ -13638,7 +14134,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13650,7 +14146,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13663,7 +14159,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{196}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *Issuer) GetUrl() string {
@@ -13743,7 +14239,7 @@ type ShardMove struct {
 
 func (x *ShardMove) Reset() {
 	*x = ShardMove{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13755,7 +14251,7 @@ func (x *ShardMove) String() string {
 func (*ShardMove) ProtoMessage() {}
 
 func (x *ShardMove) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13768,7 +14264,7 @@ func (x *ShardMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMove.ProtoReflect.Descriptor instead.
 func (*ShardMove) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{197}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *ShardMove) GetTopic() []byte {
@@ -13823,7 +14319,7 @@ type MoveLimits struct {
 
 func (x *MoveLimits) Reset() {
 	*x = MoveLimits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13835,7 +14331,7 @@ func (x *MoveLimits) String() string {
 func (*MoveLimits) ProtoMessage() {}
 
 func (x *MoveLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13848,7 +14344,7 @@ func (x *MoveLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLimits.ProtoReflect.Descriptor instead.
 func (*MoveLimits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{198}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *MoveLimits) GetCluster() int64 {
@@ -13876,7 +14372,7 @@ type Reassignment struct {
 
 func (x *Reassignment) Reset() {
 	*x = Reassignment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13888,7 +14384,7 @@ func (x *Reassignment) String() string {
 func (*Reassignment) ProtoMessage() {}
 
 func (x *Reassignment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13901,7 +14397,7 @@ func (x *Reassignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reassignment.ProtoReflect.Descriptor instead.
 func (*Reassignment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{199}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *Reassignment) GetTopic() []byte {
@@ -13937,7 +14433,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13949,7 +14445,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13962,7 +14458,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{200}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *Revocation) GetTenant() string {
@@ -14003,7 +14499,7 @@ type QuotaChange struct {
 
 func (x *QuotaChange) Reset() {
 	*x = QuotaChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14015,7 +14511,7 @@ func (x *QuotaChange) String() string {
 func (*QuotaChange) ProtoMessage() {}
 
 func (x *QuotaChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14028,7 +14524,7 @@ func (x *QuotaChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaChange.ProtoReflect.Descriptor instead.
 func (*QuotaChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{201}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *QuotaChange) GetEntity() *QuotaEntity {
@@ -14056,7 +14552,7 @@ type ConfigChange struct {
 
 func (x *ConfigChange) Reset() {
 	*x = ConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14068,7 +14564,7 @@ func (x *ConfigChange) String() string {
 func (*ConfigChange) ProtoMessage() {}
 
 func (x *ConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14081,7 +14577,7 @@ func (x *ConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigChange.ProtoReflect.Descriptor instead.
 func (*ConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{202}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *ConfigChange) GetName() string {
@@ -14116,7 +14612,7 @@ type NodeSettings struct {
 
 func (x *NodeSettings) Reset() {
 	*x = NodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14128,7 +14624,7 @@ func (x *NodeSettings) String() string {
 func (*NodeSettings) ProtoMessage() {}
 
 func (x *NodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14141,7 +14637,7 @@ func (x *NodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSettings.ProtoReflect.Descriptor instead.
 func (*NodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{203}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *NodeSettings) GetRetentionMs() int64 {
@@ -14175,7 +14671,7 @@ type Scope struct {
 
 func (x *Scope) Reset() {
 	*x = Scope{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14187,7 +14683,7 @@ func (x *Scope) String() string {
 func (*Scope) ProtoMessage() {}
 
 func (x *Scope) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14200,7 +14696,7 @@ func (x *Scope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scope.ProtoReflect.Descriptor instead.
 func (*Scope) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{204}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *Scope) GetTenant() string {
@@ -14228,7 +14724,7 @@ type TopicConfigChange struct {
 
 func (x *TopicConfigChange) Reset() {
 	*x = TopicConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14240,7 +14736,7 @@ func (x *TopicConfigChange) String() string {
 func (*TopicConfigChange) ProtoMessage() {}
 
 func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14253,7 +14749,7 @@ func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicConfigChange.ProtoReflect.Descriptor instead.
 func (*TopicConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{205}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *TopicConfigChange) GetTopic() *TopicRef {
@@ -14287,7 +14783,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14299,7 +14795,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14312,7 +14808,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{206}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *Retention) GetMs() int64 {
@@ -14343,7 +14839,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14355,7 +14851,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14368,7 +14864,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{207}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *Result) GetVersion() uint64 {
@@ -14424,7 +14920,7 @@ type QuotaEntity struct {
 
 func (x *QuotaEntity) Reset() {
 	*x = QuotaEntity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14436,7 +14932,7 @@ func (x *QuotaEntity) String() string {
 func (*QuotaEntity) ProtoMessage() {}
 
 func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14449,7 +14945,7 @@ func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaEntity.ProtoReflect.Descriptor instead.
 func (*QuotaEntity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{208}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *QuotaEntity) GetTenant() string {
@@ -14483,7 +14979,7 @@ type RateChange struct {
 
 func (x *RateChange) Reset() {
 	*x = RateChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14495,7 +14991,7 @@ func (x *RateChange) String() string {
 func (*RateChange) ProtoMessage() {}
 
 func (x *RateChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14508,7 +15004,7 @@ func (x *RateChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateChange.ProtoReflect.Descriptor instead.
 func (*RateChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{209}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *RateChange) GetRate() uint32 {
@@ -14537,7 +15033,7 @@ type ItemResult struct {
 
 func (x *ItemResult) Reset() {
 	*x = ItemResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14549,7 +15045,7 @@ func (x *ItemResult) String() string {
 func (*ItemResult) ProtoMessage() {}
 
 func (x *ItemResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14562,7 +15058,7 @@ func (x *ItemResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemResult.ProtoReflect.Descriptor instead.
 func (*ItemResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{210}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *ItemResult) GetErr() *Error {
@@ -14625,7 +15121,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14637,7 +15133,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14650,7 +15146,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{211}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *Node) GetId() string {
@@ -14831,7 +15327,7 @@ type QuotaName struct {
 
 func (x *QuotaName) Reset() {
 	*x = QuotaName{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14843,7 +15339,7 @@ func (x *QuotaName) String() string {
 func (*QuotaName) ProtoMessage() {}
 
 func (x *QuotaName) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14856,7 +15352,7 @@ func (x *QuotaName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaName.ProtoReflect.Descriptor instead.
 func (*QuotaName) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{212}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *QuotaName) GetKind() uint32 {
@@ -14896,7 +15392,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14908,7 +15404,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14921,7 +15417,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{213}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *Topic) GetId() []byte {
@@ -15047,7 +15543,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15059,7 +15555,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15072,7 +15568,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{214}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *Cache) GetId() []byte {
@@ -15159,7 +15655,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15171,7 +15667,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15184,7 +15680,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{215}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{223}
 }
 
 func (x *Partition) GetLeader() int32 {
@@ -15248,7 +15744,7 @@ type Transient struct {
 
 func (x *Transient) Reset() {
 	*x = Transient{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15260,7 +15756,7 @@ func (x *Transient) String() string {
 func (*Transient) ProtoMessage() {}
 
 func (x *Transient) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15273,7 +15769,7 @@ func (x *Transient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transient.ProtoReflect.Descriptor instead.
 func (*Transient) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{216}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *Transient) GetTarget() []int32 {
@@ -15364,7 +15860,7 @@ type Replacement struct {
 
 func (x *Replacement) Reset() {
 	*x = Replacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15376,7 +15872,7 @@ func (x *Replacement) String() string {
 func (*Replacement) ProtoMessage() {}
 
 func (x *Replacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15389,7 +15885,7 @@ func (x *Replacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replacement.ProtoReflect.Descriptor instead.
 func (*Replacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{217}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *Replacement) GetBroker() int32 {
@@ -15424,7 +15920,7 @@ type MirrorReport struct {
 
 func (x *MirrorReport) Reset() {
 	*x = MirrorReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15436,7 +15932,7 @@ func (x *MirrorReport) String() string {
 func (*MirrorReport) ProtoMessage() {}
 
 func (x *MirrorReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15449,7 +15945,7 @@ func (x *MirrorReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorReport.ProtoReflect.Descriptor instead.
 func (*MirrorReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{218}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *MirrorReport) GetShards() []*MirrorShardStatus {
@@ -15487,7 +15983,7 @@ type WaitingGroup struct {
 
 func (x *WaitingGroup) Reset() {
 	*x = WaitingGroup{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15499,7 +15995,7 @@ func (x *WaitingGroup) String() string {
 func (*WaitingGroup) ProtoMessage() {}
 
 func (x *WaitingGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15512,7 +16008,7 @@ func (x *WaitingGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitingGroup.ProtoReflect.Descriptor instead.
 func (*WaitingGroup) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{219}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *WaitingGroup) GetMirror() string {
@@ -15573,7 +16069,7 @@ type CopiedGroup struct {
 
 func (x *CopiedGroup) Reset() {
 	*x = CopiedGroup{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15585,7 +16081,7 @@ func (x *CopiedGroup) String() string {
 func (*CopiedGroup) ProtoMessage() {}
 
 func (x *CopiedGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15598,7 +16094,7 @@ func (x *CopiedGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroup.ProtoReflect.Descriptor instead.
 func (*CopiedGroup) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{220}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *CopiedGroup) GetTenant() string {
@@ -15668,7 +16164,7 @@ type CopyResult struct {
 
 func (x *CopyResult) Reset() {
 	*x = CopyResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15680,7 +16176,7 @@ func (x *CopyResult) String() string {
 func (*CopyResult) ProtoMessage() {}
 
 func (x *CopyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15693,7 +16189,7 @@ func (x *CopyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyResult.ProtoReflect.Descriptor instead.
 func (*CopyResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{221}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *CopyResult) GetFollowed() int64 {
@@ -15727,7 +16223,7 @@ type CopiedGroupsQuery struct {
 
 func (x *CopiedGroupsQuery) Reset() {
 	*x = CopiedGroupsQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15739,7 +16235,7 @@ func (x *CopiedGroupsQuery) String() string {
 func (*CopiedGroupsQuery) ProtoMessage() {}
 
 func (x *CopiedGroupsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15752,7 +16248,7 @@ func (x *CopiedGroupsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroupsQuery.ProtoReflect.Descriptor instead.
 func (*CopiedGroupsQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{222}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *CopiedGroupsQuery) GetTenant() string {
@@ -15778,7 +16274,7 @@ type CopiedGroupList struct {
 
 func (x *CopiedGroupList) Reset() {
 	*x = CopiedGroupList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15790,7 +16286,7 @@ func (x *CopiedGroupList) String() string {
 func (*CopiedGroupList) ProtoMessage() {}
 
 func (x *CopiedGroupList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15803,7 +16299,7 @@ func (x *CopiedGroupList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroupList.ProtoReflect.Descriptor instead.
 func (*CopiedGroupList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{223}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *CopiedGroupList) GetGroups() []*CopiedGroupTopics {
@@ -15825,7 +16321,7 @@ type CopiedGroupTopics struct {
 
 func (x *CopiedGroupTopics) Reset() {
 	*x = CopiedGroupTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15837,7 +16333,7 @@ func (x *CopiedGroupTopics) String() string {
 func (*CopiedGroupTopics) ProtoMessage() {}
 
 func (x *CopiedGroupTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15850,7 +16346,7 @@ func (x *CopiedGroupTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroupTopics.ProtoReflect.Descriptor instead.
 func (*CopiedGroupTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{224}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *CopiedGroupTopics) GetName() string {
@@ -15890,7 +16386,7 @@ type QueueFollowResult struct {
 
 func (x *QueueFollowResult) Reset() {
 	*x = QueueFollowResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15902,7 +16398,7 @@ func (x *QueueFollowResult) String() string {
 func (*QueueFollowResult) ProtoMessage() {}
 
 func (x *QueueFollowResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15915,7 +16411,7 @@ func (x *QueueFollowResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueFollowResult.ProtoReflect.Descriptor instead.
 func (*QueueFollowResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{225}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *QueueFollowResult) GetIsLocal() bool {
@@ -15935,7 +16431,7 @@ type WrittenTopic struct {
 
 func (x *WrittenTopic) Reset() {
 	*x = WrittenTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15947,7 +16443,7 @@ func (x *WrittenTopic) String() string {
 func (*WrittenTopic) ProtoMessage() {}
 
 func (x *WrittenTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15960,7 +16456,7 @@ func (x *WrittenTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WrittenTopic.ProtoReflect.Descriptor instead.
 func (*WrittenTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{226}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *WrittenTopic) GetTopic() string {
@@ -15988,7 +16484,7 @@ type CopiedOffset struct {
 
 func (x *CopiedOffset) Reset() {
 	*x = CopiedOffset{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16000,7 +16496,7 @@ func (x *CopiedOffset) String() string {
 func (*CopiedOffset) ProtoMessage() {}
 
 func (x *CopiedOffset) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16013,7 +16509,7 @@ func (x *CopiedOffset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedOffset.ProtoReflect.Descriptor instead.
 func (*CopiedOffset) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{227}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *CopiedOffset) GetShard() *ShardID {
@@ -16049,7 +16545,7 @@ type AppliedSnapshot struct {
 
 func (x *AppliedSnapshot) Reset() {
 	*x = AppliedSnapshot{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16061,7 +16557,7 @@ func (x *AppliedSnapshot) String() string {
 func (*AppliedSnapshot) ProtoMessage() {}
 
 func (x *AppliedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16074,7 +16570,7 @@ func (x *AppliedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedSnapshot.ProtoReflect.Descriptor instead.
 func (*AppliedSnapshot) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{228}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *AppliedSnapshot) GetAdmit() []*WaitingGroup {
@@ -16124,7 +16620,7 @@ type MirrorShardStatus struct {
 
 func (x *MirrorShardStatus) Reset() {
 	*x = MirrorShardStatus{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16136,7 +16632,7 @@ func (x *MirrorShardStatus) String() string {
 func (*MirrorShardStatus) ProtoMessage() {}
 
 func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16149,7 +16645,7 @@ func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorShardStatus.ProtoReflect.Descriptor instead.
 func (*MirrorShardStatus) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{229}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{237}
 }
 
 func (x *MirrorShardStatus) GetShard() *ShardID {
@@ -16267,7 +16763,7 @@ type MirrorDiscovery struct {
 
 func (x *MirrorDiscovery) Reset() {
 	*x = MirrorDiscovery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16279,7 +16775,7 @@ func (x *MirrorDiscovery) String() string {
 func (*MirrorDiscovery) ProtoMessage() {}
 
 func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16292,7 +16788,7 @@ func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorDiscovery.ProtoReflect.Descriptor instead.
 func (*MirrorDiscovery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{230}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *MirrorDiscovery) GetMirror() string {
@@ -16518,7 +17014,7 @@ type MirrorSchedules struct {
 
 func (x *MirrorSchedules) Reset() {
 	*x = MirrorSchedules{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16530,7 +17026,7 @@ func (x *MirrorSchedules) String() string {
 func (*MirrorSchedules) ProtoMessage() {}
 
 func (x *MirrorSchedules) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16543,7 +17039,7 @@ func (x *MirrorSchedules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSchedules.ProtoReflect.Descriptor instead.
 func (*MirrorSchedules) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{231}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *MirrorSchedules) GetTopic() string {
@@ -16592,7 +17088,7 @@ type MirrorNote struct {
 
 func (x *MirrorNote) Reset() {
 	*x = MirrorNote{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16604,7 +17100,7 @@ func (x *MirrorNote) String() string {
 func (*MirrorNote) ProtoMessage() {}
 
 func (x *MirrorNote) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16617,7 +17113,7 @@ func (x *MirrorNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorNote.ProtoReflect.Descriptor instead.
 func (*MirrorNote) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{232}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *MirrorNote) GetTopic() string {
@@ -16652,7 +17148,7 @@ type MirrorSkipped struct {
 
 func (x *MirrorSkipped) Reset() {
 	*x = MirrorSkipped{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16664,7 +17160,7 @@ func (x *MirrorSkipped) String() string {
 func (*MirrorSkipped) ProtoMessage() {}
 
 func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16677,7 +17173,7 @@ func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSkipped.ProtoReflect.Descriptor instead.
 func (*MirrorSkipped) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{233}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *MirrorSkipped) GetTopic() string {
@@ -16712,7 +17208,7 @@ type PutMirror struct {
 
 func (x *PutMirror) Reset() {
 	*x = PutMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16724,7 +17220,7 @@ func (x *PutMirror) String() string {
 func (*PutMirror) ProtoMessage() {}
 
 func (x *PutMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16737,7 +17233,7 @@ func (x *PutMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutMirror.ProtoReflect.Descriptor instead.
 func (*PutMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{234}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *PutMirror) GetMirror() *Mirror {
@@ -16774,7 +17270,7 @@ type StopMirror struct {
 
 func (x *StopMirror) Reset() {
 	*x = StopMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16786,7 +17282,7 @@ func (x *StopMirror) String() string {
 func (*StopMirror) ProtoMessage() {}
 
 func (x *StopMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16799,7 +17295,7 @@ func (x *StopMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopMirror.ProtoReflect.Descriptor instead.
 func (*StopMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{235}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{243}
 }
 
 func (x *StopMirror) GetName() string {
@@ -16846,7 +17342,7 @@ type CancelPromotion struct {
 
 func (x *CancelPromotion) Reset() {
 	*x = CancelPromotion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16858,7 +17354,7 @@ func (x *CancelPromotion) String() string {
 func (*CancelPromotion) ProtoMessage() {}
 
 func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16871,7 +17367,7 @@ func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelPromotion.ProtoReflect.Descriptor instead.
 func (*CancelPromotion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{236}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{244}
 }
 
 func (x *CancelPromotion) GetName() string {
@@ -16893,7 +17389,7 @@ type EndPromotion struct {
 
 func (x *EndPromotion) Reset() {
 	*x = EndPromotion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16905,7 +17401,7 @@ func (x *EndPromotion) String() string {
 func (*EndPromotion) ProtoMessage() {}
 
 func (x *EndPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16918,7 +17414,7 @@ func (x *EndPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndPromotion.ProtoReflect.Descriptor instead.
 func (*EndPromotion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{237}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{245}
 }
 
 func (x *EndPromotion) GetName() string {
@@ -16959,7 +17455,7 @@ type EndSchemaImport struct {
 
 func (x *EndSchemaImport) Reset() {
 	*x = EndSchemaImport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16971,7 +17467,7 @@ func (x *EndSchemaImport) String() string {
 func (*EndSchemaImport) ProtoMessage() {}
 
 func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16984,7 +17480,7 @@ func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndSchemaImport.ProtoReflect.Descriptor instead.
 func (*EndSchemaImport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{238}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{246}
 }
 
 func (x *EndSchemaImport) GetName() string {
@@ -17016,7 +17512,7 @@ type Cutover struct {
 
 func (x *Cutover) Reset() {
 	*x = Cutover{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17028,7 +17524,7 @@ func (x *Cutover) String() string {
 func (*Cutover) ProtoMessage() {}
 
 func (x *Cutover) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17041,7 +17537,7 @@ func (x *Cutover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cutover.ProtoReflect.Descriptor instead.
 func (*Cutover) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{239}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{247}
 }
 
 func (x *Cutover) GetPromoteByMs() int64 {
@@ -17104,7 +17600,7 @@ type MirrorRegistry struct {
 
 func (x *MirrorRegistry) Reset() {
 	*x = MirrorRegistry{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17116,7 +17612,7 @@ func (x *MirrorRegistry) String() string {
 func (*MirrorRegistry) ProtoMessage() {}
 
 func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17129,7 +17625,7 @@ func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorRegistry.ProtoReflect.Descriptor instead.
 func (*MirrorRegistry) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{240}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{248}
 }
 
 func (x *MirrorRegistry) GetUrl() string {
@@ -17177,7 +17673,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17189,7 +17685,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17202,7 +17698,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{241}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{249}
 }
 
 func (x *Mirror) GetName() string {
@@ -17336,7 +17832,7 @@ type MirrorSource struct {
 
 func (x *MirrorSource) Reset() {
 	*x = MirrorSource{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17348,7 +17844,7 @@ func (x *MirrorSource) String() string {
 func (*MirrorSource) ProtoMessage() {}
 
 func (x *MirrorSource) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17361,7 +17857,7 @@ func (x *MirrorSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSource.ProtoReflect.Descriptor instead.
 func (*MirrorSource) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{242}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{250}
 }
 
 func (x *MirrorSource) GetAddrs() []string {
@@ -17451,7 +17947,7 @@ type PauseMirror struct {
 
 func (x *PauseMirror) Reset() {
 	*x = PauseMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17463,7 +17959,7 @@ func (x *PauseMirror) String() string {
 func (*PauseMirror) ProtoMessage() {}
 
 func (x *PauseMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17476,7 +17972,7 @@ func (x *PauseMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseMirror.ProtoReflect.Descriptor instead.
 func (*PauseMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{243}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{251}
 }
 
 func (x *PauseMirror) GetName() string {
@@ -17504,7 +18000,7 @@ type DeleteMirror struct {
 
 func (x *DeleteMirror) Reset() {
 	*x = DeleteMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17516,7 +18012,7 @@ func (x *DeleteMirror) String() string {
 func (*DeleteMirror) ProtoMessage() {}
 
 func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17529,7 +18025,7 @@ func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMirror.ProtoReflect.Descriptor instead.
 func (*DeleteMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{244}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{252}
 }
 
 func (x *DeleteMirror) GetName() string {
@@ -17567,7 +18063,7 @@ type SyncMirror struct {
 
 func (x *SyncMirror) Reset() {
 	*x = SyncMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17579,7 +18075,7 @@ func (x *SyncMirror) String() string {
 func (*SyncMirror) ProtoMessage() {}
 
 func (x *SyncMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17592,7 +18088,7 @@ func (x *SyncMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirror.ProtoReflect.Descriptor instead.
 func (*SyncMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{245}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{253}
 }
 
 func (x *SyncMirror) GetName() string {
@@ -17651,7 +18147,7 @@ type SourceSettings struct {
 
 func (x *SourceSettings) Reset() {
 	*x = SourceSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17663,7 +18159,7 @@ func (x *SourceSettings) String() string {
 func (*SourceSettings) ProtoMessage() {}
 
 func (x *SourceSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17676,7 +18172,7 @@ func (x *SourceSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceSettings.ProtoReflect.Descriptor instead.
 func (*SourceSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{246}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{254}
 }
 
 func (x *SourceSettings) GetTopic() []byte {
@@ -17737,7 +18233,7 @@ type SourceTopic struct {
 
 func (x *SourceTopic) Reset() {
 	*x = SourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17749,7 +18245,7 @@ func (x *SourceTopic) String() string {
 func (*SourceTopic) ProtoMessage() {}
 
 func (x *SourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17762,7 +18258,7 @@ func (x *SourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceTopic.ProtoReflect.Descriptor instead.
 func (*SourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{247}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{255}
 }
 
 func (x *SourceTopic) GetId() []byte {
@@ -17835,7 +18331,7 @@ type NewSourceTopic struct {
 
 func (x *NewSourceTopic) Reset() {
 	*x = NewSourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17847,7 +18343,7 @@ func (x *NewSourceTopic) String() string {
 func (*NewSourceTopic) ProtoMessage() {}
 
 func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17860,7 +18356,7 @@ func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSourceTopic.ProtoReflect.Descriptor instead.
 func (*NewSourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{248}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{256}
 }
 
 func (x *NewSourceTopic) GetName() string {
@@ -17915,7 +18411,7 @@ type ReportTierStore struct {
 
 func (x *ReportTierStore) Reset() {
 	*x = ReportTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[257]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17927,7 +18423,7 @@ func (x *ReportTierStore) String() string {
 func (*ReportTierStore) ProtoMessage() {}
 
 func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[257]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17940,7 +18436,7 @@ func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTierStore.ProtoReflect.Descriptor instead.
 func (*ReportTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{249}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{257}
 }
 
 func (x *ReportTierStore) GetBroker() int32 {
@@ -17968,7 +18464,7 @@ type RecordCommits struct {
 
 func (x *RecordCommits) Reset() {
 	*x = RecordCommits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17980,7 +18476,7 @@ func (x *RecordCommits) String() string {
 func (*RecordCommits) ProtoMessage() {}
 
 func (x *RecordCommits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[250]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17993,7 +18489,7 @@ func (x *RecordCommits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordCommits.ProtoReflect.Descriptor instead.
 func (*RecordCommits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{250}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{258}
 }
 
 func (x *RecordCommits) GetTopic() []byte {
@@ -18027,7 +18523,7 @@ type RecordDelay struct {
 
 func (x *RecordDelay) Reset() {
 	*x = RecordDelay{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18039,7 +18535,7 @@ func (x *RecordDelay) String() string {
 func (*RecordDelay) ProtoMessage() {}
 
 func (x *RecordDelay) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18052,7 +18548,7 @@ func (x *RecordDelay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordDelay.ProtoReflect.Descriptor instead.
 func (*RecordDelay) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{251}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{259}
 }
 
 func (x *RecordDelay) GetTopic() []byte {
@@ -18084,7 +18580,7 @@ type ClaimTierStore struct {
 
 func (x *ClaimTierStore) Reset() {
 	*x = ClaimTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18096,7 +18592,7 @@ func (x *ClaimTierStore) String() string {
 func (*ClaimTierStore) ProtoMessage() {}
 
 func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18109,7 +18605,7 @@ func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimTierStore.ProtoReflect.Descriptor instead.
 func (*ClaimTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{252}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{260}
 }
 
 func (x *ClaimTierStore) GetBroker() int32 {
@@ -18174,7 +18670,7 @@ type UpdateTier struct {
 
 func (x *UpdateTier) Reset() {
 	*x = UpdateTier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18186,7 +18682,7 @@ func (x *UpdateTier) String() string {
 func (*UpdateTier) ProtoMessage() {}
 
 func (x *UpdateTier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18199,7 +18695,7 @@ func (x *UpdateTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateTier.ProtoReflect.Descriptor instead.
 func (*UpdateTier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{253}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{261}
 }
 
 func (x *UpdateTier) GetShard() *ShardID {
@@ -18246,7 +18742,7 @@ type FinishTierDeletion struct {
 
 func (x *FinishTierDeletion) Reset() {
 	*x = FinishTierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[262]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18258,7 +18754,7 @@ func (x *FinishTierDeletion) String() string {
 func (*FinishTierDeletion) ProtoMessage() {}
 
 func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[262]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18271,7 +18767,7 @@ func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishTierDeletion.ProtoReflect.Descriptor instead.
 func (*FinishTierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{254}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{262}
 }
 
 func (x *FinishTierDeletion) GetTierDeletion() *TierDeletion {
@@ -18302,7 +18798,7 @@ type Tier struct {
 
 func (x *Tier) Reset() {
 	*x = Tier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[263]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18314,7 +18810,7 @@ func (x *Tier) String() string {
 func (*Tier) ProtoMessage() {}
 
 func (x *Tier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[255]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[263]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18327,7 +18823,7 @@ func (x *Tier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tier.ProtoReflect.Descriptor instead.
 func (*Tier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{255}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{263}
 }
 
 func (x *Tier) GetGeneration() uint64 {
@@ -18431,7 +18927,7 @@ type EpochStart struct {
 
 func (x *EpochStart) Reset() {
 	*x = EpochStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[264]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18443,7 +18939,7 @@ func (x *EpochStart) String() string {
 func (*EpochStart) ProtoMessage() {}
 
 func (x *EpochStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[256]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[264]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18456,7 +18952,7 @@ func (x *EpochStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochStart.ProtoReflect.Descriptor instead.
 func (*EpochStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{256}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{264}
 }
 
 func (x *EpochStart) GetEpoch() int32 {
@@ -18483,7 +18979,7 @@ type TakeoverStart struct {
 
 func (x *TakeoverStart) Reset() {
 	*x = TakeoverStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[257]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[265]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18495,7 +18991,7 @@ func (x *TakeoverStart) String() string {
 func (*TakeoverStart) ProtoMessage() {}
 
 func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[257]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[265]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18508,7 +19004,7 @@ func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeoverStart.ProtoReflect.Descriptor instead.
 func (*TakeoverStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{257}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{265}
 }
 
 func (x *TakeoverStart) GetTakeover() uint32 {
@@ -18536,7 +19032,7 @@ type TierStore struct {
 
 func (x *TierStore) Reset() {
 	*x = TierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[266]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18548,7 +19044,7 @@ func (x *TierStore) String() string {
 func (*TierStore) ProtoMessage() {}
 
 func (x *TierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[258]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[266]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18561,7 +19057,7 @@ func (x *TierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStore.ProtoReflect.Descriptor instead.
 func (*TierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{258}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{266}
 }
 
 func (x *TierStore) GetId() string {
@@ -18598,7 +19094,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[267]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18610,7 +19106,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[259]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[267]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18623,7 +19119,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{259}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{267}
 }
 
 func (x *Claim) GetTakeover() uint32 {
@@ -18671,7 +19167,7 @@ type TierDeletion struct {
 
 func (x *TierDeletion) Reset() {
 	*x = TierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[268]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18683,7 +19179,7 @@ func (x *TierDeletion) String() string {
 func (*TierDeletion) ProtoMessage() {}
 
 func (x *TierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[260]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[268]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18696,7 +19192,7 @@ func (x *TierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierDeletion.ProtoReflect.Descriptor instead.
 func (*TierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{260}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{268}
 }
 
 func (x *TierDeletion) GetTopic() []byte {
@@ -18731,7 +19227,7 @@ type ReportMirroredShard struct {
 
 func (x *ReportMirroredShard) Reset() {
 	*x = ReportMirroredShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[269]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18743,7 +19239,7 @@ func (x *ReportMirroredShard) String() string {
 func (*ReportMirroredShard) ProtoMessage() {}
 
 func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[261]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[269]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18756,7 +19252,7 @@ func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirroredShard.ProtoReflect.Descriptor instead.
 func (*ReportMirroredShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{261}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{269}
 }
 
 func (x *ReportMirroredShard) GetBroker() int32 {
@@ -18839,7 +19335,7 @@ type AbortedTransaction struct {
 
 func (x *AbortedTransaction) Reset() {
 	*x = AbortedTransaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[262]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[270]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18851,7 +19347,7 @@ func (x *AbortedTransaction) String() string {
 func (*AbortedTransaction) ProtoMessage() {}
 
 func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[262]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[270]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18864,7 +19360,7 @@ func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortedTransaction.ProtoReflect.Descriptor instead.
 func (*AbortedTransaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{262}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{270}
 }
 
 func (x *AbortedTransaction) GetProducerId() int64 {
@@ -18891,7 +19387,7 @@ type ShardTimes_ShardTime struct {
 
 func (x *ShardTimes_ShardTime) Reset() {
 	*x = ShardTimes_ShardTime{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[268]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[276]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18903,7 +19399,7 @@ func (x *ShardTimes_ShardTime) String() string {
 func (*ShardTimes_ShardTime) ProtoMessage() {}
 
 func (x *ShardTimes_ShardTime) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[268]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[276]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18943,7 +19439,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[269]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[277]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18955,7 +19451,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[269]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[277]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18995,7 +19491,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[270]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[278]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19007,7 +19503,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[270]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[278]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19047,7 +19543,7 @@ type FindIDsRequest_Body struct {
 
 func (x *FindIDsRequest_Body) Reset() {
 	*x = FindIDsRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[271]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[279]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19059,7 +19555,7 @@ func (x *FindIDsRequest_Body) String() string {
 func (*FindIDsRequest_Body) ProtoMessage() {}
 
 func (x *FindIDsRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[271]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[279]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19098,7 +19594,7 @@ type FoundIDs_Result struct {
 
 func (x *FoundIDs_Result) Reset() {
 	*x = FoundIDs_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[272]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[280]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19110,7 +19606,7 @@ func (x *FoundIDs_Result) String() string {
 func (*FoundIDs_Result) ProtoMessage() {}
 
 func (x *FoundIDs_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[272]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[280]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19151,7 +19647,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[273]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[281]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19163,7 +19659,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[273]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[281]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19259,7 +19755,7 @@ type CacheRequest_CallWithSteps struct {
 
 func (x *CacheRequest_CallWithSteps) Reset() {
 	*x = CacheRequest_CallWithSteps{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[274]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[282]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19271,7 +19767,7 @@ func (x *CacheRequest_CallWithSteps) String() string {
 func (*CacheRequest_CallWithSteps) ProtoMessage() {}
 
 func (x *CacheRequest_CallWithSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[274]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[282]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19312,7 +19808,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[275]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[283]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19324,7 +19820,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[275]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[283]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19379,7 +19875,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[276]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[284]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19391,7 +19887,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[276]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[284]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19489,7 +19985,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[277]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[285]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19501,7 +19997,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[277]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[285]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19555,7 +20051,7 @@ type HTTPRequest_RecordID struct {
 
 func (x *HTTPRequest_RecordID) Reset() {
 	*x = HTTPRequest_RecordID{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[278]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[286]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19567,7 +20063,7 @@ func (x *HTTPRequest_RecordID) String() string {
 func (*HTTPRequest_RecordID) ProtoMessage() {}
 
 func (x *HTTPRequest_RecordID) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[278]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[286]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19608,7 +20104,7 @@ type HTTPRequest_Delivery struct {
 
 func (x *HTTPRequest_Delivery) Reset() {
 	*x = HTTPRequest_Delivery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[279]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[287]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19620,7 +20116,7 @@ func (x *HTTPRequest_Delivery) String() string {
 func (*HTTPRequest_Delivery) ProtoMessage() {}
 
 func (x *HTTPRequest_Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[279]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[287]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19684,13 +20180,14 @@ type HTTPRequest_Operation struct {
 	Schedule        *ScheduleDefinition     `protobuf:"bytes,330,opt,name=schedule" json:"schedule,omitempty"`
 	AuthorAccess    *string                 `protobuf:"bytes,331,opt,name=author_access,json=authorAccess" json:"author_access,omitempty"`
 	PlacedAmong     *int32                  `protobuf:"varint,400,opt,name=placed_among,json=placedAmong" json:"placed_among,omitempty"`
+	ScheduleAction  *string                 `protobuf:"bytes,401,opt,name=schedule_action,json=scheduleAction" json:"schedule_action,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *HTTPRequest_Operation) Reset() {
 	*x = HTTPRequest_Operation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[280]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[288]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19702,7 +20199,7 @@ func (x *HTTPRequest_Operation) String() string {
 func (*HTTPRequest_Operation) ProtoMessage() {}
 
 func (x *HTTPRequest_Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[280]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[288]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19893,6 +20390,13 @@ func (x *HTTPRequest_Operation) GetPlacedAmong() int32 {
 	return 0
 }
 
+func (x *HTTPRequest_Operation) GetScheduleAction() string {
+	if x != nil && x.ScheduleAction != nil {
+		return *x.ScheduleAction
+	}
+	return ""
+}
+
 type HTTPResult_RecordOutcome struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Err           *Error                 `protobuf:"bytes,300,opt,name=err" json:"err,omitempty"`
@@ -19905,7 +20409,7 @@ type HTTPResult_RecordOutcome struct {
 
 func (x *HTTPResult_RecordOutcome) Reset() {
 	*x = HTTPResult_RecordOutcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[281]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[289]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19917,7 +20421,7 @@ func (x *HTTPResult_RecordOutcome) String() string {
 func (*HTTPResult_RecordOutcome) ProtoMessage() {}
 
 func (x *HTTPResult_RecordOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[281]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[289]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19970,7 +20474,7 @@ type HTTPResult_Outcome struct {
 
 func (x *HTTPResult_Outcome) Reset() {
 	*x = HTTPResult_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[282]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[290]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19982,7 +20486,7 @@ func (x *HTTPResult_Outcome) String() string {
 func (*HTTPResult_Outcome) ProtoMessage() {}
 
 func (x *HTTPResult_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[282]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[290]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20015,7 +20519,7 @@ type ActionQuery_Position struct {
 
 func (x *ActionQuery_Position) Reset() {
 	*x = ActionQuery_Position{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[283]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[291]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20027,7 +20531,7 @@ func (x *ActionQuery_Position) String() string {
 func (*ActionQuery_Position) ProtoMessage() {}
 
 func (x *ActionQuery_Position) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[283]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[291]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20067,7 +20571,7 @@ type ActionState_RecordCount struct {
 
 func (x *ActionState_RecordCount) Reset() {
 	*x = ActionState_RecordCount{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[284]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[292]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20079,7 +20583,7 @@ func (x *ActionState_RecordCount) String() string {
 func (*ActionState_RecordCount) ProtoMessage() {}
 
 func (x *ActionState_RecordCount) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[284]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[292]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20126,7 +20630,7 @@ type ActionState_Queue struct {
 
 func (x *ActionState_Queue) Reset() {
 	*x = ActionState_Queue{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[285]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[293]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20138,7 +20642,7 @@ func (x *ActionState_Queue) String() string {
 func (*ActionState_Queue) ProtoMessage() {}
 
 func (x *ActionState_Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[285]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[293]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20229,7 +20733,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[286]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[294]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20241,7 +20745,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[286]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[294]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20296,7 +20800,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[287]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[295]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20308,7 +20812,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[287]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[295]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20355,7 +20859,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[288]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[296]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20367,7 +20871,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[288]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[296]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20412,7 +20916,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[289]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[297]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20424,7 +20928,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[289]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[297]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20499,7 +21003,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[290]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[298]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20511,7 +21015,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[290]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[298]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20555,7 +21059,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[291]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[299]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20567,7 +21071,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[291]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[299]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20638,7 +21142,7 @@ type JobPublishCall_Body struct {
 
 func (x *JobPublishCall_Body) Reset() {
 	*x = JobPublishCall_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[292]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[300]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20650,7 +21154,7 @@ func (x *JobPublishCall_Body) String() string {
 func (*JobPublishCall_Body) ProtoMessage() {}
 
 func (x *JobPublishCall_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[292]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[300]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20718,7 +21222,7 @@ type JobHeader_Grant struct {
 
 func (x *JobHeader_Grant) Reset() {
 	*x = JobHeader_Grant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[293]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[301]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20730,7 +21234,7 @@ func (x *JobHeader_Grant) String() string {
 func (*JobHeader_Grant) ProtoMessage() {}
 
 func (x *JobHeader_Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[293]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[301]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20814,7 +21318,7 @@ type JobClaimCall_Body struct {
 
 func (x *JobClaimCall_Body) Reset() {
 	*x = JobClaimCall_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[294]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[302]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20826,7 +21330,7 @@ func (x *JobClaimCall_Body) String() string {
 func (*JobClaimCall_Body) ProtoMessage() {}
 
 func (x *JobClaimCall_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[294]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[302]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20882,7 +21386,7 @@ type JobUpdateCall_Body struct {
 
 func (x *JobUpdateCall_Body) Reset() {
 	*x = JobUpdateCall_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[295]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[303]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20894,7 +21398,7 @@ func (x *JobUpdateCall_Body) String() string {
 func (*JobUpdateCall_Body) ProtoMessage() {}
 
 func (x *JobUpdateCall_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[295]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[303]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20948,7 +21452,7 @@ type JobCancelCall_Body struct {
 
 func (x *JobCancelCall_Body) Reset() {
 	*x = JobCancelCall_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[296]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[304]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20960,7 +21464,7 @@ func (x *JobCancelCall_Body) String() string {
 func (*JobCancelCall_Body) ProtoMessage() {}
 
 func (x *JobCancelCall_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[296]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[304]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20996,13 +21500,14 @@ type JobListCall_Body struct {
 	State         *string                `protobuf:"bytes,401,opt,name=state" json:"state,omitempty"`
 	From          *int64                 `protobuf:"varint,402,opt,name=from" json:"from,omitempty"`
 	Limit         *int64                 `protobuf:"varint,403,opt,name=limit" json:"limit,omitempty"`
+	Filter        *string                `protobuf:"bytes,404,opt,name=filter" json:"filter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobListCall_Body) Reset() {
 	*x = JobListCall_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[297]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[305]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -21014,7 +21519,7 @@ func (x *JobListCall_Body) String() string {
 func (*JobListCall_Body) ProtoMessage() {}
 
 func (x *JobListCall_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[297]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[305]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -21058,6 +21563,13 @@ func (x *JobListCall_Body) GetLimit() int64 {
 	return 0
 }
 
+func (x *JobListCall_Body) GetFilter() string {
+	if x != nil && x.Filter != nil {
+		return *x.Filter
+	}
+	return ""
+}
+
 type DeadLetterCall_Body struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Discard       *bool                  `protobuf:"varint,400,opt,name=discard" json:"discard,omitempty"`
@@ -21069,7 +21581,7 @@ type DeadLetterCall_Body struct {
 
 func (x *DeadLetterCall_Body) Reset() {
 	*x = DeadLetterCall_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[298]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[306]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -21081,7 +21593,7 @@ func (x *DeadLetterCall_Body) String() string {
 func (*DeadLetterCall_Body) ProtoMessage() {}
 
 func (x *DeadLetterCall_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[298]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[306]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -21130,7 +21642,7 @@ type Job_Failure struct {
 
 func (x *Job_Failure) Reset() {
 	*x = Job_Failure{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[299]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[307]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -21142,7 +21654,7 @@ func (x *Job_Failure) String() string {
 func (*Job_Failure) ProtoMessage() {}
 
 func (x *Job_Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[299]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[307]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -21196,7 +21708,7 @@ type Job_Header struct {
 
 func (x *Job_Header) Reset() {
 	*x = Job_Header{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[300]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[308]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -21208,7 +21720,7 @@ func (x *Job_Header) String() string {
 func (*Job_Header) ProtoMessage() {}
 
 func (x *Job_Header) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[300]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[308]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -21250,7 +21762,7 @@ type Job_Record struct {
 
 func (x *Job_Record) Reset() {
 	*x = Job_Record{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[301]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[309]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -21262,7 +21774,7 @@ func (x *Job_Record) String() string {
 func (*Job_Record) ProtoMessage() {}
 
 func (x *Job_Record) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[301]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[309]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -21306,6 +21818,66 @@ func (x *Job_Record) GetHeaders() []*Job_Header {
 	return nil
 }
 
+type TicksFound_Tick struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          *string                `protobuf:"bytes,400,opt,name=name" json:"name,omitempty"`
+	DueMs         *int64                 `protobuf:"varint,401,opt,name=due_ms,json=dueMs" json:"due_ms,omitempty"`
+	Written       *TickWritten           `protobuf:"bytes,402,opt,name=written" json:"written,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TicksFound_Tick) Reset() {
+	*x = TicksFound_Tick{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[310]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TicksFound_Tick) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TicksFound_Tick) ProtoMessage() {}
+
+func (x *TicksFound_Tick) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[310]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TicksFound_Tick.ProtoReflect.Descriptor instead.
+func (*TicksFound_Tick) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99, 0}
+}
+
+func (x *TicksFound_Tick) GetName() string {
+	if x != nil && x.Name != nil {
+		return *x.Name
+	}
+	return ""
+}
+
+func (x *TicksFound_Tick) GetDueMs() int64 {
+	if x != nil && x.DueMs != nil {
+		return *x.DueMs
+	}
+	return 0
+}
+
+func (x *TicksFound_Tick) GetWritten() *TickWritten {
+	if x != nil {
+		return x.Written
+	}
+	return nil
+}
+
 type ScheduleDefinition_Timing struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	HasAt         *bool                  `protobuf:"varint,330,opt,name=has_at,json=hasAt" json:"has_at,omitempty"`
@@ -21319,7 +21891,7 @@ type ScheduleDefinition_Timing struct {
 
 func (x *ScheduleDefinition_Timing) Reset() {
 	*x = ScheduleDefinition_Timing{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[302]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[311]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -21331,7 +21903,7 @@ func (x *ScheduleDefinition_Timing) String() string {
 func (*ScheduleDefinition_Timing) ProtoMessage() {}
 
 func (x *ScheduleDefinition_Timing) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[302]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[311]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -21344,7 +21916,7 @@ func (x *ScheduleDefinition_Timing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleDefinition_Timing.ProtoReflect.Descriptor instead.
 func (*ScheduleDefinition_Timing) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104, 0}
 }
 
 func (x *ScheduleDefinition_Timing) GetHasAt() bool {
@@ -21392,7 +21964,7 @@ type ScheduleDefinition_Header struct {
 
 func (x *ScheduleDefinition_Header) Reset() {
 	*x = ScheduleDefinition_Header{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[303]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[312]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -21404,7 +21976,7 @@ func (x *ScheduleDefinition_Header) String() string {
 func (*ScheduleDefinition_Header) ProtoMessage() {}
 
 func (x *ScheduleDefinition_Header) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[303]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[312]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -21417,7 +21989,7 @@ func (x *ScheduleDefinition_Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleDefinition_Header.ProtoReflect.Descriptor instead.
 func (*ScheduleDefinition_Header) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104, 1}
 }
 
 func (x *ScheduleDefinition_Header) GetKey() []byte {
@@ -21445,7 +22017,7 @@ type QueueInfo_Deletion struct {
 
 func (x *QueueInfo_Deletion) Reset() {
 	*x = QueueInfo_Deletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[305]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[314]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -21457,7 +22029,7 @@ func (x *QueueInfo_Deletion) String() string {
 func (*QueueInfo_Deletion) ProtoMessage() {}
 
 func (x *QueueInfo_Deletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[305]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[314]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -21470,7 +22042,7 @@ func (x *QueueInfo_Deletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueInfo_Deletion.ProtoReflect.Descriptor instead.
 func (*QueueInfo_Deletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112, 0}
 }
 
 func (x *QueueInfo_Deletion) GetUnixMs() int64 {
@@ -21504,7 +22076,7 @@ type LagResponse_Point struct {
 
 func (x *LagResponse_Point) Reset() {
 	*x = LagResponse_Point{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[306]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[315]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -21516,7 +22088,7 @@ func (x *LagResponse_Point) String() string {
 func (*LagResponse_Point) ProtoMessage() {}
 
 func (x *LagResponse_Point) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[306]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[315]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -21529,7 +22101,7 @@ func (x *LagResponse_Point) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagResponse_Point.ProtoReflect.Descriptor instead.
 func (*LagResponse_Point) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120, 0}
 }
 
 func (x *LagResponse_Point) GetRecords() int64 {
@@ -21556,7 +22128,7 @@ type LagResponse_Series struct {
 
 func (x *LagResponse_Series) Reset() {
 	*x = LagResponse_Series{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[307]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[316]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -21568,7 +22140,7 @@ func (x *LagResponse_Series) String() string {
 func (*LagResponse_Series) ProtoMessage() {}
 
 func (x *LagResponse_Series) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[307]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[316]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -21581,7 +22153,7 @@ func (x *LagResponse_Series) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagResponse_Series.ProtoReflect.Descriptor instead.
 func (*LagResponse_Series) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120, 1}
 }
 
 func (x *LagResponse_Series) GetTopic() []byte {
@@ -21608,7 +22180,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[308]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[317]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -21620,7 +22192,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[308]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[317]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -21633,7 +22205,7 @@ func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity_Bucket.ProtoReflect.Descriptor instead.
 func (*NodeActivity_Bucket) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121, 0}
 }
 
 func (x *NodeActivity_Bucket) GetSeconds() float64 {
@@ -21662,7 +22234,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[309]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[318]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -21674,7 +22246,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[309]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[318]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -21687,7 +22259,7 @@ func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal_Guard.ProtoReflect.Descriptor instead.
 func (*Proposal_Guard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129, 0}
 }
 
 func (x *Proposal_Guard) GetTenant() string {
@@ -22055,7 +22627,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x04done\x18\x01 \x01(\bR\x04done\x12\"\n" +
 	"\x03err\x18\x02 \x01(\v2\x10.felix.rpc.ErrorR\x03err\x127\n" +
 	"\x06result\x18\x03 \x01(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x06result\x125\n" +
-	"\x05steps\x18\x04 \x03(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x05steps\"\xb4\t\n" +
+	"\x05steps\x18\x04 \x03(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x05steps\"\xde\t\n" +
 	"\vHTTPRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1c\n" +
@@ -22070,7 +22642,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\bDelivery\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x14\n" +
-	"\x05nonce\x18\x03 \x01(\rR\x05nonce\x1a\xbd\x06\n" +
+	"\x05nonce\x18\x03 \x01(\rR\x05nonce\x1a\xe7\x06\n" +
 	"\tOperation\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
@@ -22101,7 +22673,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x0fkeep_timestamps\x18\xb7\x02 \x01(\bR\x0ekeepTimestamps\x12:\n" +
 	"\bschedule\x18\xca\x02 \x01(\v2\x1d.felix.rpc.ScheduleDefinitionR\bschedule\x12$\n" +
 	"\rauthor_access\x18\xcb\x02 \x01(\tR\fauthorAccess\x12\"\n" +
-	"\fplaced_among\x18\x90\x03 \x01(\x05R\vplacedAmong\"\xc4\x05\n" +
+	"\fplaced_among\x18\x90\x03 \x01(\x05R\vplacedAmong\x12(\n" +
+	"\x0fschedule_action\x18\x91\x03 \x01(\tR\x0escheduleAction\"\xc4\x05\n" +
 	"\n" +
 	"HTTPResult\x12\x1d\n" +
 	"\n" +
@@ -22306,22 +22879,23 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x04body\x18\x91\x03 \x01(\v2\x1d.felix.rpc.JobCancelCall.BodyR\x04body\x1aC\n" +
 	"\x04Body\x12\x17\n" +
 	"\x06offset\x18\x90\x03 \x01(\x03R\x06offset\x12\"\n" +
-	"\ftimestamp_ms\x18\x91\x03 \x01(\x03R\vtimestampMs\"\xce\x01\n" +
+	"\ftimestamp_ms\x18\x91\x03 \x01(\x03R\vtimestampMs\"\xe7\x01\n" +
 	"\vJobListCall\x12-\n" +
 	"\x06header\x18\x90\x03 \x01(\v2\x14.felix.rpc.JobHeaderR\x06header\x120\n" +
-	"\x04body\x18\x91\x03 \x01(\v2\x1b.felix.rpc.JobListCall.BodyR\x04body\x1a^\n" +
+	"\x04body\x18\x91\x03 \x01(\v2\x1b.felix.rpc.JobListCall.BodyR\x04body\x1aw\n" +
 	"\x04Body\x12\x13\n" +
 	"\x04kind\x18\x90\x03 \x01(\rR\x04kind\x12\x15\n" +
 	"\x05state\x18\x91\x03 \x01(\tR\x05state\x12\x13\n" +
 	"\x04from\x18\x92\x03 \x01(\x03R\x04from\x12\x15\n" +
-	"\x05limit\x18\x93\x03 \x01(\x03R\x05limit\"\xc3\x01\n" +
+	"\x05limit\x18\x93\x03 \x01(\x03R\x05limit\x12\x17\n" +
+	"\x06filter\x18\x94\x03 \x01(\tR\x06filter\"\xc3\x01\n" +
 	"\x0eDeadLetterCall\x12-\n" +
 	"\x06header\x18\x90\x03 \x01(\v2\x14.felix.rpc.JobHeaderR\x06header\x123\n" +
 	"\x04body\x18\x91\x03 \x01(\v2\x1e.felix.rpc.DeadLetterCall.BodyR\x04body\x1aM\n" +
 	"\x04Body\x12\x19\n" +
 	"\adiscard\x18\x90\x03 \x01(\bR\adiscard\x12\x11\n" +
 	"\x03all\x18\x91\x03 \x01(\bR\x03all\x12\x17\n" +
-	"\x06offset\x18\x92\x03 \x01(\x03R\x06offset\"\xab\x05\n" +
+	"\x06offset\x18\x92\x03 \x01(\x03R\x06offset\"\xe3\x05\n" +
 	"\x03Job\x12\x1d\n" +
 	"\tpartition\x18\x90\x03 \x01(\x05R\tpartition\x12\x17\n" +
 	"\x06offset\x18\x91\x03 \x01(\x03R\x06offset\x12\x15\n" +
@@ -22334,7 +22908,9 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\tfailed_ms\x18\x98\x03 \x01(\x03R\bfailedMs\x121\n" +
 	"\afailure\x18\x99\x03 \x01(\v2\x16.felix.rpc.Job.FailureR\afailure\x12.\n" +
 	"\x06record\x18\x9a\x03 \x01(\v2\x15.felix.rpc.Job.RecordR\x06record\x12%\n" +
-	"\rundeliverable\x18\x9b\x03 \x01(\bR\rundeliverable\x1al\n" +
+	"\rundeliverable\x18\x9b\x03 \x01(\bR\rundeliverable\x12\x17\n" +
+	"\x06copied\x18\xa4\x03 \x01(\bR\x06copied\x12\x1d\n" +
+	"\tundecided\x18\xa5\x03 \x01(\bR\tundecided\x1al\n" +
 	"\aFailure\x12\x13\n" +
 	"\x04text\x18\x90\x03 \x01(\tR\x04text\x12\x17\n" +
 	"\x06worker\x18\x91\x03 \x01(\tR\x06worker\x12\x19\n" +
@@ -22394,18 +22970,57 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05local\x18\xc0\x02 \x01(\bR\x05local\x12;\n" +
 	"\n" +
 	"checkpoint\x18\xc1\x02 \x01(\v2\x1a.felix.rpc.QueueCheckpointR\n" +
-	"checkpoint\"J\n" +
+	"checkpoint\"=\n" +
+	"\x0eScheduleShards\x12+\n" +
+	"\x06values\x18\x90\x03 \x03(\v2\x12.felix.rpc.ShardIDR\x06values\"7\n" +
+	"\vTicksOpened\x12\x15\n" +
+	"\x05token\x18\x90\x03 \x01(\x03R\x05token\x12\x11\n" +
+	"\x03end\x18\x91\x03 \x01(\x03R\x03end\"\xa9\x01\n" +
+	"\tTickWrite\x12)\n" +
+	"\x05shard\x18\x90\x03 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x15\n" +
+	"\x05token\x18\x91\x03 \x01(\x03R\x05token\x12\x1d\n" +
+	"\tprincipal\x18\x92\x03 \x01(\tR\tprincipal\x12\x15\n" +
+	"\x05batch\x18\x93\x03 \x01(\fR\x05batch\x12$\n" +
+	"\rpayload_bytes\x18\x94\x03 \x01(\x03R\fpayloadBytes\"a\n" +
+	"\vTickWritten\x12\x17\n" +
+	"\x06offset\x18\x90\x03 \x01(\x03R\x06offset\x12\x15\n" +
+	"\x05epoch\x18\x91\x03 \x01(\x05R\x05epoch\x12\"\n" +
+	"\ftimestamp_ms\x18\x92\x03 \x01(\x03R\vtimestampMs\"f\n" +
+	"\n" +
+	"TickSearch\x12)\n" +
+	"\x05shard\x18\x90\x03 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x13\n" +
+	"\x04from\x18\x91\x03 \x01(\x03R\x04from\x12\x18\n" +
+	"\afrom_ms\x18\x92\x03 \x01(\x03R\x06fromMs\"\xff\x01\n" +
+	"\n" +
+	"TicksFound\x121\n" +
+	"\x05ticks\x18\x90\x03 \x03(\v2\x1a.felix.rpc.TicksFound.TickR\x05ticks\x12\x13\n" +
+	"\x04next\x18\x91\x03 \x01(\x03R\x04next\x12\x11\n" +
+	"\x03end\x18\x92\x03 \x01(\x03R\x03end\x12\x15\n" +
+	"\x05bytes\x18\x93\x03 \x01(\x03R\x05bytes\x12\x17\n" +
+	"\x06damage\x18\x94\x03 \x01(\tR\x06damage\x1af\n" +
+	"\x04Tick\x12\x13\n" +
+	"\x04name\x18\x90\x03 \x01(\tR\x04name\x12\x16\n" +
+	"\x06due_ms\x18\x91\x03 \x01(\x03R\x05dueMs\x121\n" +
+	"\awritten\x18\x92\x03 \x01(\v2\x16.felix.rpc.TickWrittenR\awritten\"R\n" +
+	"\n" +
+	"TickLocate\x12)\n" +
+	"\x05shard\x18\x90\x03 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x19\n" +
+	"\aoffsets\x18\x91\x03 \x03(\x03R\aoffsets\":\n" +
+	"\fTicksLocated\x12\x11\n" +
+	"\x03end\x18\x90\x03 \x01(\x03R\x03end\x12\x17\n" +
+	"\x06epochs\x18\x91\x03 \x03(\x05R\x06epochs\"J\n" +
 	"\x12ScheduleCheckpoint\x12\x19\n" +
 	"\ajournal\x18\xca\x02 \x01(\x03R\ajournal\x12\x19\n" +
 	"\aversion\x18\xcb\x02 \x01(\x03R\aversion\"@\n" +
 	"\x12SchedulePageUpdate\x12\x15\n" +
 	"\x05topic\x18\xca\x02 \x01(\fR\x05topic\x12\x13\n" +
-	"\x04page\x18\xcb\x02 \x01(\fR\x04page\"\xfc\x02\n" +
+	"\x04page\x18\xcb\x02 \x01(\fR\x04page\"\x8f\x03\n" +
 	"\x12ScheduleDefinition\x12\x13\n" +
 	"\x04name\x18\xca\x02 \x01(\tR\x04name\x12=\n" +
 	"\x06timing\x18\xcb\x02 \x01(\v2$.felix.rpc.ScheduleDefinition.TimingR\x06timing\x12\x15\n" +
 	"\x05value\x18\xcc\x02 \x01(\fR\x05value\x12?\n" +
-	"\aheaders\x18\xcd\x02 \x03(\v2$.felix.rpc.ScheduleDefinition.HeaderR\aheaders\x1a\x85\x01\n" +
+	"\aheaders\x18\xcd\x02 \x03(\v2$.felix.rpc.ScheduleDefinition.HeaderR\aheaders\x12\x11\n" +
+	"\x03key\x18\x90\x03 \x01(\tR\x03key\x1a\x85\x01\n" +
 	"\x06Timing\x12\x16\n" +
 	"\x06has_at\x18\xca\x02 \x01(\bR\x05hasAt\x12\x14\n" +
 	"\x05at_ms\x18\xcb\x02 \x01(\x03R\x04atMs\x12\x1a\n" +
@@ -23605,9 +24220,14 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x11ChangeDeadLetters\x12\x19.felix.rpc.DeadLetterCall\x1a\x10.felix.rpc.Int64\x12A\n" +
 	"\aPublish\x12\x19.felix.rpc.JobPublishCall\x1a\x1b.felix.rpc.JobPublishResult\x125\n" +
 	"\x04Size\x12\x17.felix.rpc.JobCountCall\x1a\x14.felix.rpc.JobCounts\x124\n" +
-	"\x06Manage\x12\x18.felix.rpc.JobManageCall\x1a\x10.felix.rpc.Empty2V\n" +
+	"\x06Manage\x12\x18.felix.rpc.JobManageCall\x1a\x10.felix.rpc.Empty2\xf6\x02\n" +
 	"\tSchedules\x12I\n" +
-	"\tApplyPage\x12\x1d.felix.rpc.SchedulePageUpdate\x1a\x1d.felix.rpc.ScheduleCheckpoint2^\n" +
+	"\tApplyPage\x12\x1d.felix.rpc.SchedulePageUpdate\x1a\x1d.felix.rpc.ScheduleCheckpoint\x122\n" +
+	"\x04Open\x12\x12.felix.rpc.ShardID\x1a\x16.felix.rpc.TicksOpened\x125\n" +
+	"\x05Write\x12\x14.felix.rpc.TickWrite\x1a\x16.felix.rpc.TickWritten\x126\n" +
+	"\x06Search\x12\x15.felix.rpc.TickSearch\x1a\x15.felix.rpc.TicksFound\x128\n" +
+	"\x06Locate\x12\x15.felix.rpc.TickLocate\x1a\x17.felix.rpc.TicksLocated\x12A\n" +
+	"\tFindEmpty\x12\x19.felix.rpc.ScheduleShards\x1a\x19.felix.rpc.ScheduleShards2^\n" +
 	"\vShareGroups\x12O\n" +
 	"\fSubscription\x12!.felix.rpc.ShareSubscriptionQuery\x1a\x1c.felix.rpc.ShareSubscription2h\n" +
 	"\x06Backup\x12/\n" +
@@ -23646,7 +24266,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 315)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 324)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -23742,233 +24362,242 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*QueuePage)(nil),                  // 91: felix.rpc.QueuePage
 	(*QueuePageUpdate)(nil),            // 92: felix.rpc.QueuePageUpdate
 	(*QueuePageResult)(nil),            // 93: felix.rpc.QueuePageResult
-	(*ScheduleCheckpoint)(nil),         // 94: felix.rpc.ScheduleCheckpoint
-	(*SchedulePageUpdate)(nil),         // 95: felix.rpc.SchedulePageUpdate
-	(*ScheduleDefinition)(nil),         // 96: felix.rpc.ScheduleDefinition
-	(*ShareSubscriptionQuery)(nil),     // 97: felix.rpc.ShareSubscriptionQuery
-	(*ShareSubscription)(nil),          // 98: felix.rpc.ShareSubscription
-	(*WorkerLockRequest)(nil),          // 99: felix.rpc.WorkerLockRequest
-	(*WorkerLockResponse)(nil),         // 100: felix.rpc.WorkerLockResponse
-	(*QueueRef)(nil),                   // 101: felix.rpc.QueueRef
-	(*QueueSeek)(nil),                  // 102: felix.rpc.QueueSeek
-	(*QueueGroups)(nil),                // 103: felix.rpc.QueueGroups
-	(*QueueInfo)(nil),                  // 104: felix.rpc.QueueInfo
-	(*DeadLetter)(nil),                 // 105: felix.rpc.DeadLetter
-	(*DeadLetterList)(nil),             // 106: felix.rpc.DeadLetterList
-	(*DeadLetterCopy)(nil),             // 107: felix.rpc.DeadLetterCopy
-	(*DeadLetterQuery)(nil),            // 108: felix.rpc.DeadLetterQuery
-	(*BackupRead)(nil),                 // 109: felix.rpc.BackupRead
-	(*BackupCut)(nil),                  // 110: felix.rpc.BackupCut
-	(*LagRequest)(nil),                 // 111: felix.rpc.LagRequest
-	(*LagResponse)(nil),                // 112: felix.rpc.LagResponse
-	(*NodeActivity)(nil),               // 113: felix.rpc.NodeActivity
-	(*SignedRequest)(nil),              // 114: felix.rpc.SignedRequest
-	(*SecretKey)(nil),                  // 115: felix.rpc.SecretKey
-	(*FeedRequest)(nil),                // 116: felix.rpc.FeedRequest
-	(*FeedResponse)(nil),               // 117: felix.rpc.FeedResponse
-	(*MemberList)(nil),                 // 118: felix.rpc.MemberList
-	(*Member)(nil),                     // 119: felix.rpc.Member
-	(*Leadership)(nil),                 // 120: felix.rpc.Leadership
-	(*Proposal)(nil),                   // 121: felix.rpc.Proposal
-	(*ClientCredential)(nil),           // 122: felix.rpc.ClientCredential
-	(*Command)(nil),                    // 123: felix.rpc.Command
-	(*ChangeSQSQueue)(nil),             // 124: felix.rpc.ChangeSQSQueue
-	(*EnableKeyPairs)(nil),             // 125: felix.rpc.EnableKeyPairs
-	(*AbandonShard)(nil),               // 126: felix.rpc.AbandonShard
-	(*ActivateSigningKey)(nil),         // 127: felix.rpc.ActivateSigningKey
-	(*AllocateProducerIDs)(nil),        // 128: felix.rpc.AllocateProducerIDs
-	(*AlterCredentials)(nil),           // 129: felix.rpc.AlterCredentials
-	(*AlterPartitions)(nil),            // 130: felix.rpc.AlterPartitions
-	(*ChangeACLs)(nil),                 // 131: felix.rpc.ChangeACLs
-	(*CreateLogin)(nil),                // 132: felix.rpc.CreateLogin
-	(*CreateNamespace)(nil),            // 133: felix.rpc.CreateNamespace
-	(*CreatePartitions)(nil),           // 134: felix.rpc.CreatePartitions
-	(*CreateResources)(nil),            // 135: felix.rpc.CreateResources
-	(*CreateStreams)(nil),              // 136: felix.rpc.CreateStreams
-	(*CreateTenant)(nil),               // 137: felix.rpc.CreateTenant
-	(*CreateTopics)(nil),               // 138: felix.rpc.CreateTopics
-	(*CreateUser)(nil),                 // 139: felix.rpc.CreateUser
-	(*DeleteCache)(nil),                // 140: felix.rpc.DeleteCache
-	(*DeleteGrouping)(nil),             // 141: felix.rpc.DeleteGrouping
-	(*DeleteIssuer)(nil),               // 142: felix.rpc.DeleteIssuer
-	(*DeleteNamespace)(nil),            // 143: felix.rpc.DeleteNamespace
-	(*DeletePolicy)(nil),               // 144: felix.rpc.DeletePolicy
-	(*DeleteTenant)(nil),               // 145: felix.rpc.DeleteTenant
-	(*DeleteTopics)(nil),               // 146: felix.rpc.DeleteTopics
-	(*DeleteUser)(nil),                 // 147: felix.rpc.DeleteUser
-	(*DrainNode)(nil),                  // 148: felix.rpc.DrainNode
-	(*FinalizeFeature)(nil),            // 149: felix.rpc.FinalizeFeature
-	(*FinalizeMetadataVersion)(nil),    // 150: felix.rpc.FinalizeMetadataVersion
-	(*InitializeTenant)(nil),           // 151: felix.rpc.InitializeTenant
-	(*MoveShards)(nil),                 // 152: felix.rpc.MoveShards
-	(*PausePlacement)(nil),             // 153: felix.rpc.PausePlacement
-	(*PlaceCache)(nil),                 // 154: felix.rpc.PlaceCache
-	(*PutGrouping)(nil),                // 155: felix.rpc.PutGrouping
-	(*PutIssuer)(nil),                  // 156: felix.rpc.PutIssuer
-	(*PutPolicy)(nil),                  // 157: felix.rpc.PutPolicy
-	(*PutSigningKey)(nil),              // 158: felix.rpc.PutSigningKey
-	(*ReassignPartitions)(nil),         // 159: felix.rpc.ReassignPartitions
-	(*RefreshLogin)(nil),               // 160: felix.rpc.RefreshLogin
-	(*RegisterNode)(nil),               // 161: felix.rpc.RegisterNode
-	(*RemoveNode)(nil),                 // 162: felix.rpc.RemoveNode
-	(*RevokeNode)(nil),                 // 163: felix.rpc.RevokeNode
-	(*ReportLostReplicas)(nil),         // 164: felix.rpc.ReportLostReplicas
-	(*ReportMissingLogs)(nil),          // 165: felix.rpc.ReportMissingLogs
-	(*MissingLog)(nil),                 // 166: felix.rpc.MissingLog
-	(*ReportLaterEpochs)(nil),          // 167: felix.rpc.ReportLaterEpochs
-	(*LaterEpoch)(nil),                 // 168: felix.rpc.LaterEpoch
-	(*RetireSigningKey)(nil),           // 169: felix.rpc.RetireSigningKey
-	(*RevokePrincipal)(nil),            // 170: felix.rpc.RevokePrincipal
-	(*SetClientQuotas)(nil),            // 171: felix.rpc.SetClientQuotas
-	(*SetGroupConfig)(nil),             // 172: felix.rpc.SetGroupConfig
-	(*DeadLetterGrant)(nil),            // 173: felix.rpc.DeadLetterGrant
-	(*SetNodeSettings)(nil),            // 174: felix.rpc.SetNodeSettings
-	(*SetQuota)(nil),                   // 175: felix.rpc.SetQuota
-	(*SetTopicConfigs)(nil),            // 176: felix.rpc.SetTopicConfigs
-	(*SetTopicDefaults)(nil),           // 177: felix.rpc.SetTopicDefaults
-	(*StartRebalance)(nil),             // 178: felix.rpc.StartRebalance
-	(*StopNode)(nil),                   // 179: felix.rpc.StopNode
-	(*ThrottleMoves)(nil),              // 180: felix.rpc.ThrottleMoves
-	(*ThrottleNode)(nil),               // 181: felix.rpc.ThrottleNode
-	(*UpdateCache)(nil),                // 182: felix.rpc.UpdateCache
-	(*UpdateStream)(nil),               // 183: felix.rpc.UpdateStream
-	(*Credential)(nil),                 // 184: felix.rpc.Credential
-	(*PartitionChange)(nil),            // 185: felix.rpc.PartitionChange
-	(*Login)(nil),                      // 186: felix.rpc.Login
-	(*NewPartitions)(nil),              // 187: felix.rpc.NewPartitions
-	(*NewStream)(nil),                  // 188: felix.rpc.NewStream
-	(*NewCache)(nil),                   // 189: felix.rpc.NewCache
-	(*NewSigningKey)(nil),              // 190: felix.rpc.NewSigningKey
-	(*NewTopic)(nil),                   // 191: felix.rpc.NewTopic
-	(*User)(nil),                       // 192: felix.rpc.User
-	(*Policy)(nil),                     // 193: felix.rpc.Policy
-	(*Grouping)(nil),                   // 194: felix.rpc.Grouping
-	(*TopicRef)(nil),                   // 195: felix.rpc.TopicRef
-	(*Issuer)(nil),                     // 196: felix.rpc.Issuer
-	(*ShardMove)(nil),                  // 197: felix.rpc.ShardMove
-	(*MoveLimits)(nil),                 // 198: felix.rpc.MoveLimits
-	(*Reassignment)(nil),               // 199: felix.rpc.Reassignment
-	(*Revocation)(nil),                 // 200: felix.rpc.Revocation
-	(*QuotaChange)(nil),                // 201: felix.rpc.QuotaChange
-	(*ConfigChange)(nil),               // 202: felix.rpc.ConfigChange
-	(*NodeSettings)(nil),               // 203: felix.rpc.NodeSettings
-	(*Scope)(nil),                      // 204: felix.rpc.Scope
-	(*TopicConfigChange)(nil),          // 205: felix.rpc.TopicConfigChange
-	(*Retention)(nil),                  // 206: felix.rpc.Retention
-	(*Result)(nil),                     // 207: felix.rpc.Result
-	(*QuotaEntity)(nil),                // 208: felix.rpc.QuotaEntity
-	(*RateChange)(nil),                 // 209: felix.rpc.RateChange
-	(*ItemResult)(nil),                 // 210: felix.rpc.ItemResult
-	(*Node)(nil),                       // 211: felix.rpc.Node
-	(*QuotaName)(nil),                  // 212: felix.rpc.QuotaName
-	(*Topic)(nil),                      // 213: felix.rpc.Topic
-	(*Cache)(nil),                      // 214: felix.rpc.Cache
-	(*Partition)(nil),                  // 215: felix.rpc.Partition
-	(*Transient)(nil),                  // 216: felix.rpc.Transient
-	(*Replacement)(nil),                // 217: felix.rpc.Replacement
-	(*MirrorReport)(nil),               // 218: felix.rpc.MirrorReport
-	(*WaitingGroup)(nil),               // 219: felix.rpc.WaitingGroup
-	(*CopiedGroup)(nil),                // 220: felix.rpc.CopiedGroup
-	(*CopyResult)(nil),                 // 221: felix.rpc.CopyResult
-	(*CopiedGroupsQuery)(nil),          // 222: felix.rpc.CopiedGroupsQuery
-	(*CopiedGroupList)(nil),            // 223: felix.rpc.CopiedGroupList
-	(*CopiedGroupTopics)(nil),          // 224: felix.rpc.CopiedGroupTopics
-	(*QueueFollowResult)(nil),          // 225: felix.rpc.QueueFollowResult
-	(*WrittenTopic)(nil),               // 226: felix.rpc.WrittenTopic
-	(*CopiedOffset)(nil),               // 227: felix.rpc.CopiedOffset
-	(*AppliedSnapshot)(nil),            // 228: felix.rpc.AppliedSnapshot
-	(*MirrorShardStatus)(nil),          // 229: felix.rpc.MirrorShardStatus
-	(*MirrorDiscovery)(nil),            // 230: felix.rpc.MirrorDiscovery
-	(*MirrorSchedules)(nil),            // 231: felix.rpc.MirrorSchedules
-	(*MirrorNote)(nil),                 // 232: felix.rpc.MirrorNote
-	(*MirrorSkipped)(nil),              // 233: felix.rpc.MirrorSkipped
-	(*PutMirror)(nil),                  // 234: felix.rpc.PutMirror
-	(*StopMirror)(nil),                 // 235: felix.rpc.StopMirror
-	(*CancelPromotion)(nil),            // 236: felix.rpc.CancelPromotion
-	(*EndPromotion)(nil),               // 237: felix.rpc.EndPromotion
-	(*EndSchemaImport)(nil),            // 238: felix.rpc.EndSchemaImport
-	(*Cutover)(nil),                    // 239: felix.rpc.Cutover
-	(*MirrorRegistry)(nil),             // 240: felix.rpc.MirrorRegistry
-	(*Mirror)(nil),                     // 241: felix.rpc.Mirror
-	(*MirrorSource)(nil),               // 242: felix.rpc.MirrorSource
-	(*PauseMirror)(nil),                // 243: felix.rpc.PauseMirror
-	(*DeleteMirror)(nil),               // 244: felix.rpc.DeleteMirror
-	(*SyncMirror)(nil),                 // 245: felix.rpc.SyncMirror
-	(*SourceSettings)(nil),             // 246: felix.rpc.SourceSettings
-	(*SourceTopic)(nil),                // 247: felix.rpc.SourceTopic
-	(*NewSourceTopic)(nil),             // 248: felix.rpc.NewSourceTopic
-	(*ReportTierStore)(nil),            // 249: felix.rpc.ReportTierStore
-	(*RecordCommits)(nil),              // 250: felix.rpc.RecordCommits
-	(*RecordDelay)(nil),                // 251: felix.rpc.RecordDelay
-	(*ClaimTierStore)(nil),             // 252: felix.rpc.ClaimTierStore
-	(*UpdateTier)(nil),                 // 253: felix.rpc.UpdateTier
-	(*FinishTierDeletion)(nil),         // 254: felix.rpc.FinishTierDeletion
-	(*Tier)(nil),                       // 255: felix.rpc.Tier
-	(*EpochStart)(nil),                 // 256: felix.rpc.EpochStart
-	(*TakeoverStart)(nil),              // 257: felix.rpc.TakeoverStart
-	(*TierStore)(nil),                  // 258: felix.rpc.TierStore
-	(*Claim)(nil),                      // 259: felix.rpc.Claim
-	(*TierDeletion)(nil),               // 260: felix.rpc.TierDeletion
-	(*ReportMirroredShard)(nil),        // 261: felix.rpc.ReportMirroredShard
-	(*AbortedTransaction)(nil),         // 262: felix.rpc.AbortedTransaction
-	nil,                                // 263: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 264: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 265: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 266: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 267: felix.rpc.TenantUsage.NamespacesEntry
-	(*ShardTimes_ShardTime)(nil),       // 268: felix.rpc.ShardTimes.ShardTime
-	(*PublishRequest_Body)(nil),        // 269: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 270: felix.rpc.PublishResults.Result
-	(*FindIDsRequest_Body)(nil),        // 271: felix.rpc.FindIDsRequest.Body
-	(*FoundIDs_Result)(nil),            // 272: felix.rpc.FoundIDs.Result
-	(*CacheRequest_Call)(nil),          // 273: felix.rpc.CacheRequest.Call
-	(*CacheRequest_CallWithSteps)(nil), // 274: felix.rpc.CacheRequest.CallWithSteps
-	(*CacheRequest_Body)(nil),          // 275: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 276: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 277: felix.rpc.CacheOutcomes.Outcome
-	(*HTTPRequest_RecordID)(nil),       // 278: felix.rpc.HTTPRequest.RecordID
-	(*HTTPRequest_Delivery)(nil),       // 279: felix.rpc.HTTPRequest.Delivery
-	(*HTTPRequest_Operation)(nil),      // 280: felix.rpc.HTTPRequest.Operation
-	(*HTTPResult_RecordOutcome)(nil),   // 281: felix.rpc.HTTPResult.RecordOutcome
-	(*HTTPResult_Outcome)(nil),         // 282: felix.rpc.HTTPResult.Outcome
-	(*ActionQuery_Position)(nil),       // 283: felix.rpc.ActionQuery.Position
-	(*ActionState_RecordCount)(nil),    // 284: felix.rpc.ActionState.RecordCount
-	(*ActionState_Queue)(nil),          // 285: felix.rpc.ActionState.Queue
-	(*ReleasedItems_Item)(nil),         // 286: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 287: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 288: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 289: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 290: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 291: felix.rpc.ResolveRequest.Transaction
-	(*JobPublishCall_Body)(nil),        // 292: felix.rpc.JobPublishCall.Body
-	(*JobHeader_Grant)(nil),            // 293: felix.rpc.JobHeader.Grant
-	(*JobClaimCall_Body)(nil),          // 294: felix.rpc.JobClaimCall.Body
-	(*JobUpdateCall_Body)(nil),         // 295: felix.rpc.JobUpdateCall.Body
-	(*JobCancelCall_Body)(nil),         // 296: felix.rpc.JobCancelCall.Body
-	(*JobListCall_Body)(nil),           // 297: felix.rpc.JobListCall.Body
-	(*DeadLetterCall_Body)(nil),        // 298: felix.rpc.DeadLetterCall.Body
-	(*Job_Failure)(nil),                // 299: felix.rpc.Job.Failure
-	(*Job_Header)(nil),                 // 300: felix.rpc.Job.Header
-	(*Job_Record)(nil),                 // 301: felix.rpc.Job.Record
-	(*ScheduleDefinition_Timing)(nil),  // 302: felix.rpc.ScheduleDefinition.Timing
-	(*ScheduleDefinition_Header)(nil),  // 303: felix.rpc.ScheduleDefinition.Header
-	nil,                                // 304: felix.rpc.QueueGroups.GroupsEntry
-	(*QueueInfo_Deletion)(nil),         // 305: felix.rpc.QueueInfo.Deletion
-	(*LagResponse_Point)(nil),          // 306: felix.rpc.LagResponse.Point
-	(*LagResponse_Series)(nil),         // 307: felix.rpc.LagResponse.Series
-	(*NodeActivity_Bucket)(nil),        // 308: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 309: felix.rpc.Proposal.Guard
-	nil,                                // 310: felix.rpc.ChangeSQSQueue.AttributesEntry
-	nil,                                // 311: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 312: felix.rpc.Topic.OverridesEntry
-	nil,                                // 313: felix.rpc.SourceSettings.ValuesEntry
-	nil,                                // 314: felix.rpc.SourceTopic.ConfigsEntry
+	(*ScheduleShards)(nil),             // 94: felix.rpc.ScheduleShards
+	(*TicksOpened)(nil),                // 95: felix.rpc.TicksOpened
+	(*TickWrite)(nil),                  // 96: felix.rpc.TickWrite
+	(*TickWritten)(nil),                // 97: felix.rpc.TickWritten
+	(*TickSearch)(nil),                 // 98: felix.rpc.TickSearch
+	(*TicksFound)(nil),                 // 99: felix.rpc.TicksFound
+	(*TickLocate)(nil),                 // 100: felix.rpc.TickLocate
+	(*TicksLocated)(nil),               // 101: felix.rpc.TicksLocated
+	(*ScheduleCheckpoint)(nil),         // 102: felix.rpc.ScheduleCheckpoint
+	(*SchedulePageUpdate)(nil),         // 103: felix.rpc.SchedulePageUpdate
+	(*ScheduleDefinition)(nil),         // 104: felix.rpc.ScheduleDefinition
+	(*ShareSubscriptionQuery)(nil),     // 105: felix.rpc.ShareSubscriptionQuery
+	(*ShareSubscription)(nil),          // 106: felix.rpc.ShareSubscription
+	(*WorkerLockRequest)(nil),          // 107: felix.rpc.WorkerLockRequest
+	(*WorkerLockResponse)(nil),         // 108: felix.rpc.WorkerLockResponse
+	(*QueueRef)(nil),                   // 109: felix.rpc.QueueRef
+	(*QueueSeek)(nil),                  // 110: felix.rpc.QueueSeek
+	(*QueueGroups)(nil),                // 111: felix.rpc.QueueGroups
+	(*QueueInfo)(nil),                  // 112: felix.rpc.QueueInfo
+	(*DeadLetter)(nil),                 // 113: felix.rpc.DeadLetter
+	(*DeadLetterList)(nil),             // 114: felix.rpc.DeadLetterList
+	(*DeadLetterCopy)(nil),             // 115: felix.rpc.DeadLetterCopy
+	(*DeadLetterQuery)(nil),            // 116: felix.rpc.DeadLetterQuery
+	(*BackupRead)(nil),                 // 117: felix.rpc.BackupRead
+	(*BackupCut)(nil),                  // 118: felix.rpc.BackupCut
+	(*LagRequest)(nil),                 // 119: felix.rpc.LagRequest
+	(*LagResponse)(nil),                // 120: felix.rpc.LagResponse
+	(*NodeActivity)(nil),               // 121: felix.rpc.NodeActivity
+	(*SignedRequest)(nil),              // 122: felix.rpc.SignedRequest
+	(*SecretKey)(nil),                  // 123: felix.rpc.SecretKey
+	(*FeedRequest)(nil),                // 124: felix.rpc.FeedRequest
+	(*FeedResponse)(nil),               // 125: felix.rpc.FeedResponse
+	(*MemberList)(nil),                 // 126: felix.rpc.MemberList
+	(*Member)(nil),                     // 127: felix.rpc.Member
+	(*Leadership)(nil),                 // 128: felix.rpc.Leadership
+	(*Proposal)(nil),                   // 129: felix.rpc.Proposal
+	(*ClientCredential)(nil),           // 130: felix.rpc.ClientCredential
+	(*Command)(nil),                    // 131: felix.rpc.Command
+	(*ChangeSQSQueue)(nil),             // 132: felix.rpc.ChangeSQSQueue
+	(*EnableKeyPairs)(nil),             // 133: felix.rpc.EnableKeyPairs
+	(*AbandonShard)(nil),               // 134: felix.rpc.AbandonShard
+	(*ActivateSigningKey)(nil),         // 135: felix.rpc.ActivateSigningKey
+	(*AllocateProducerIDs)(nil),        // 136: felix.rpc.AllocateProducerIDs
+	(*AlterCredentials)(nil),           // 137: felix.rpc.AlterCredentials
+	(*AlterPartitions)(nil),            // 138: felix.rpc.AlterPartitions
+	(*ChangeACLs)(nil),                 // 139: felix.rpc.ChangeACLs
+	(*CreateLogin)(nil),                // 140: felix.rpc.CreateLogin
+	(*CreateNamespace)(nil),            // 141: felix.rpc.CreateNamespace
+	(*CreatePartitions)(nil),           // 142: felix.rpc.CreatePartitions
+	(*CreateResources)(nil),            // 143: felix.rpc.CreateResources
+	(*CreateStreams)(nil),              // 144: felix.rpc.CreateStreams
+	(*CreateTenant)(nil),               // 145: felix.rpc.CreateTenant
+	(*CreateTopics)(nil),               // 146: felix.rpc.CreateTopics
+	(*CreateUser)(nil),                 // 147: felix.rpc.CreateUser
+	(*DeleteCache)(nil),                // 148: felix.rpc.DeleteCache
+	(*DeleteGrouping)(nil),             // 149: felix.rpc.DeleteGrouping
+	(*DeleteIssuer)(nil),               // 150: felix.rpc.DeleteIssuer
+	(*DeleteNamespace)(nil),            // 151: felix.rpc.DeleteNamespace
+	(*DeletePolicy)(nil),               // 152: felix.rpc.DeletePolicy
+	(*DeleteTenant)(nil),               // 153: felix.rpc.DeleteTenant
+	(*DeleteTopics)(nil),               // 154: felix.rpc.DeleteTopics
+	(*DeleteUser)(nil),                 // 155: felix.rpc.DeleteUser
+	(*DrainNode)(nil),                  // 156: felix.rpc.DrainNode
+	(*FinalizeFeature)(nil),            // 157: felix.rpc.FinalizeFeature
+	(*FinalizeMetadataVersion)(nil),    // 158: felix.rpc.FinalizeMetadataVersion
+	(*InitializeTenant)(nil),           // 159: felix.rpc.InitializeTenant
+	(*MoveShards)(nil),                 // 160: felix.rpc.MoveShards
+	(*PausePlacement)(nil),             // 161: felix.rpc.PausePlacement
+	(*PlaceCache)(nil),                 // 162: felix.rpc.PlaceCache
+	(*PutGrouping)(nil),                // 163: felix.rpc.PutGrouping
+	(*PutIssuer)(nil),                  // 164: felix.rpc.PutIssuer
+	(*PutPolicy)(nil),                  // 165: felix.rpc.PutPolicy
+	(*PutSigningKey)(nil),              // 166: felix.rpc.PutSigningKey
+	(*ReassignPartitions)(nil),         // 167: felix.rpc.ReassignPartitions
+	(*RefreshLogin)(nil),               // 168: felix.rpc.RefreshLogin
+	(*RegisterNode)(nil),               // 169: felix.rpc.RegisterNode
+	(*RemoveNode)(nil),                 // 170: felix.rpc.RemoveNode
+	(*RevokeNode)(nil),                 // 171: felix.rpc.RevokeNode
+	(*ReportLostReplicas)(nil),         // 172: felix.rpc.ReportLostReplicas
+	(*ReportMissingLogs)(nil),          // 173: felix.rpc.ReportMissingLogs
+	(*MissingLog)(nil),                 // 174: felix.rpc.MissingLog
+	(*ReportLaterEpochs)(nil),          // 175: felix.rpc.ReportLaterEpochs
+	(*LaterEpoch)(nil),                 // 176: felix.rpc.LaterEpoch
+	(*RetireSigningKey)(nil),           // 177: felix.rpc.RetireSigningKey
+	(*RevokePrincipal)(nil),            // 178: felix.rpc.RevokePrincipal
+	(*SetClientQuotas)(nil),            // 179: felix.rpc.SetClientQuotas
+	(*SetGroupConfig)(nil),             // 180: felix.rpc.SetGroupConfig
+	(*DeadLetterGrant)(nil),            // 181: felix.rpc.DeadLetterGrant
+	(*SetNodeSettings)(nil),            // 182: felix.rpc.SetNodeSettings
+	(*SetQuota)(nil),                   // 183: felix.rpc.SetQuota
+	(*SetTopicConfigs)(nil),            // 184: felix.rpc.SetTopicConfigs
+	(*SetTopicDefaults)(nil),           // 185: felix.rpc.SetTopicDefaults
+	(*StartRebalance)(nil),             // 186: felix.rpc.StartRebalance
+	(*StopNode)(nil),                   // 187: felix.rpc.StopNode
+	(*ThrottleMoves)(nil),              // 188: felix.rpc.ThrottleMoves
+	(*ThrottleNode)(nil),               // 189: felix.rpc.ThrottleNode
+	(*UpdateCache)(nil),                // 190: felix.rpc.UpdateCache
+	(*UpdateStream)(nil),               // 191: felix.rpc.UpdateStream
+	(*Credential)(nil),                 // 192: felix.rpc.Credential
+	(*PartitionChange)(nil),            // 193: felix.rpc.PartitionChange
+	(*Login)(nil),                      // 194: felix.rpc.Login
+	(*NewPartitions)(nil),              // 195: felix.rpc.NewPartitions
+	(*NewStream)(nil),                  // 196: felix.rpc.NewStream
+	(*NewCache)(nil),                   // 197: felix.rpc.NewCache
+	(*NewSigningKey)(nil),              // 198: felix.rpc.NewSigningKey
+	(*NewTopic)(nil),                   // 199: felix.rpc.NewTopic
+	(*User)(nil),                       // 200: felix.rpc.User
+	(*Policy)(nil),                     // 201: felix.rpc.Policy
+	(*Grouping)(nil),                   // 202: felix.rpc.Grouping
+	(*TopicRef)(nil),                   // 203: felix.rpc.TopicRef
+	(*Issuer)(nil),                     // 204: felix.rpc.Issuer
+	(*ShardMove)(nil),                  // 205: felix.rpc.ShardMove
+	(*MoveLimits)(nil),                 // 206: felix.rpc.MoveLimits
+	(*Reassignment)(nil),               // 207: felix.rpc.Reassignment
+	(*Revocation)(nil),                 // 208: felix.rpc.Revocation
+	(*QuotaChange)(nil),                // 209: felix.rpc.QuotaChange
+	(*ConfigChange)(nil),               // 210: felix.rpc.ConfigChange
+	(*NodeSettings)(nil),               // 211: felix.rpc.NodeSettings
+	(*Scope)(nil),                      // 212: felix.rpc.Scope
+	(*TopicConfigChange)(nil),          // 213: felix.rpc.TopicConfigChange
+	(*Retention)(nil),                  // 214: felix.rpc.Retention
+	(*Result)(nil),                     // 215: felix.rpc.Result
+	(*QuotaEntity)(nil),                // 216: felix.rpc.QuotaEntity
+	(*RateChange)(nil),                 // 217: felix.rpc.RateChange
+	(*ItemResult)(nil),                 // 218: felix.rpc.ItemResult
+	(*Node)(nil),                       // 219: felix.rpc.Node
+	(*QuotaName)(nil),                  // 220: felix.rpc.QuotaName
+	(*Topic)(nil),                      // 221: felix.rpc.Topic
+	(*Cache)(nil),                      // 222: felix.rpc.Cache
+	(*Partition)(nil),                  // 223: felix.rpc.Partition
+	(*Transient)(nil),                  // 224: felix.rpc.Transient
+	(*Replacement)(nil),                // 225: felix.rpc.Replacement
+	(*MirrorReport)(nil),               // 226: felix.rpc.MirrorReport
+	(*WaitingGroup)(nil),               // 227: felix.rpc.WaitingGroup
+	(*CopiedGroup)(nil),                // 228: felix.rpc.CopiedGroup
+	(*CopyResult)(nil),                 // 229: felix.rpc.CopyResult
+	(*CopiedGroupsQuery)(nil),          // 230: felix.rpc.CopiedGroupsQuery
+	(*CopiedGroupList)(nil),            // 231: felix.rpc.CopiedGroupList
+	(*CopiedGroupTopics)(nil),          // 232: felix.rpc.CopiedGroupTopics
+	(*QueueFollowResult)(nil),          // 233: felix.rpc.QueueFollowResult
+	(*WrittenTopic)(nil),               // 234: felix.rpc.WrittenTopic
+	(*CopiedOffset)(nil),               // 235: felix.rpc.CopiedOffset
+	(*AppliedSnapshot)(nil),            // 236: felix.rpc.AppliedSnapshot
+	(*MirrorShardStatus)(nil),          // 237: felix.rpc.MirrorShardStatus
+	(*MirrorDiscovery)(nil),            // 238: felix.rpc.MirrorDiscovery
+	(*MirrorSchedules)(nil),            // 239: felix.rpc.MirrorSchedules
+	(*MirrorNote)(nil),                 // 240: felix.rpc.MirrorNote
+	(*MirrorSkipped)(nil),              // 241: felix.rpc.MirrorSkipped
+	(*PutMirror)(nil),                  // 242: felix.rpc.PutMirror
+	(*StopMirror)(nil),                 // 243: felix.rpc.StopMirror
+	(*CancelPromotion)(nil),            // 244: felix.rpc.CancelPromotion
+	(*EndPromotion)(nil),               // 245: felix.rpc.EndPromotion
+	(*EndSchemaImport)(nil),            // 246: felix.rpc.EndSchemaImport
+	(*Cutover)(nil),                    // 247: felix.rpc.Cutover
+	(*MirrorRegistry)(nil),             // 248: felix.rpc.MirrorRegistry
+	(*Mirror)(nil),                     // 249: felix.rpc.Mirror
+	(*MirrorSource)(nil),               // 250: felix.rpc.MirrorSource
+	(*PauseMirror)(nil),                // 251: felix.rpc.PauseMirror
+	(*DeleteMirror)(nil),               // 252: felix.rpc.DeleteMirror
+	(*SyncMirror)(nil),                 // 253: felix.rpc.SyncMirror
+	(*SourceSettings)(nil),             // 254: felix.rpc.SourceSettings
+	(*SourceTopic)(nil),                // 255: felix.rpc.SourceTopic
+	(*NewSourceTopic)(nil),             // 256: felix.rpc.NewSourceTopic
+	(*ReportTierStore)(nil),            // 257: felix.rpc.ReportTierStore
+	(*RecordCommits)(nil),              // 258: felix.rpc.RecordCommits
+	(*RecordDelay)(nil),                // 259: felix.rpc.RecordDelay
+	(*ClaimTierStore)(nil),             // 260: felix.rpc.ClaimTierStore
+	(*UpdateTier)(nil),                 // 261: felix.rpc.UpdateTier
+	(*FinishTierDeletion)(nil),         // 262: felix.rpc.FinishTierDeletion
+	(*Tier)(nil),                       // 263: felix.rpc.Tier
+	(*EpochStart)(nil),                 // 264: felix.rpc.EpochStart
+	(*TakeoverStart)(nil),              // 265: felix.rpc.TakeoverStart
+	(*TierStore)(nil),                  // 266: felix.rpc.TierStore
+	(*Claim)(nil),                      // 267: felix.rpc.Claim
+	(*TierDeletion)(nil),               // 268: felix.rpc.TierDeletion
+	(*ReportMirroredShard)(nil),        // 269: felix.rpc.ReportMirroredShard
+	(*AbortedTransaction)(nil),         // 270: felix.rpc.AbortedTransaction
+	nil,                                // 271: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 272: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 273: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 274: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 275: felix.rpc.TenantUsage.NamespacesEntry
+	(*ShardTimes_ShardTime)(nil),       // 276: felix.rpc.ShardTimes.ShardTime
+	(*PublishRequest_Body)(nil),        // 277: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 278: felix.rpc.PublishResults.Result
+	(*FindIDsRequest_Body)(nil),        // 279: felix.rpc.FindIDsRequest.Body
+	(*FoundIDs_Result)(nil),            // 280: felix.rpc.FoundIDs.Result
+	(*CacheRequest_Call)(nil),          // 281: felix.rpc.CacheRequest.Call
+	(*CacheRequest_CallWithSteps)(nil), // 282: felix.rpc.CacheRequest.CallWithSteps
+	(*CacheRequest_Body)(nil),          // 283: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 284: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 285: felix.rpc.CacheOutcomes.Outcome
+	(*HTTPRequest_RecordID)(nil),       // 286: felix.rpc.HTTPRequest.RecordID
+	(*HTTPRequest_Delivery)(nil),       // 287: felix.rpc.HTTPRequest.Delivery
+	(*HTTPRequest_Operation)(nil),      // 288: felix.rpc.HTTPRequest.Operation
+	(*HTTPResult_RecordOutcome)(nil),   // 289: felix.rpc.HTTPResult.RecordOutcome
+	(*HTTPResult_Outcome)(nil),         // 290: felix.rpc.HTTPResult.Outcome
+	(*ActionQuery_Position)(nil),       // 291: felix.rpc.ActionQuery.Position
+	(*ActionState_RecordCount)(nil),    // 292: felix.rpc.ActionState.RecordCount
+	(*ActionState_Queue)(nil),          // 293: felix.rpc.ActionState.Queue
+	(*ReleasedItems_Item)(nil),         // 294: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 295: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 296: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 297: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 298: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 299: felix.rpc.ResolveRequest.Transaction
+	(*JobPublishCall_Body)(nil),        // 300: felix.rpc.JobPublishCall.Body
+	(*JobHeader_Grant)(nil),            // 301: felix.rpc.JobHeader.Grant
+	(*JobClaimCall_Body)(nil),          // 302: felix.rpc.JobClaimCall.Body
+	(*JobUpdateCall_Body)(nil),         // 303: felix.rpc.JobUpdateCall.Body
+	(*JobCancelCall_Body)(nil),         // 304: felix.rpc.JobCancelCall.Body
+	(*JobListCall_Body)(nil),           // 305: felix.rpc.JobListCall.Body
+	(*DeadLetterCall_Body)(nil),        // 306: felix.rpc.DeadLetterCall.Body
+	(*Job_Failure)(nil),                // 307: felix.rpc.Job.Failure
+	(*Job_Header)(nil),                 // 308: felix.rpc.Job.Header
+	(*Job_Record)(nil),                 // 309: felix.rpc.Job.Record
+	(*TicksFound_Tick)(nil),            // 310: felix.rpc.TicksFound.Tick
+	(*ScheduleDefinition_Timing)(nil),  // 311: felix.rpc.ScheduleDefinition.Timing
+	(*ScheduleDefinition_Header)(nil),  // 312: felix.rpc.ScheduleDefinition.Header
+	nil,                                // 313: felix.rpc.QueueGroups.GroupsEntry
+	(*QueueInfo_Deletion)(nil),         // 314: felix.rpc.QueueInfo.Deletion
+	(*LagResponse_Point)(nil),          // 315: felix.rpc.LagResponse.Point
+	(*LagResponse_Series)(nil),         // 316: felix.rpc.LagResponse.Series
+	(*NodeActivity_Bucket)(nil),        // 317: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 318: felix.rpc.Proposal.Guard
+	nil,                                // 319: felix.rpc.ChangeSQSQueue.AttributesEntry
+	nil,                                // 320: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 321: felix.rpc.Topic.OverridesEntry
+	nil,                                // 322: felix.rpc.SourceSettings.ValuesEntry
+	nil,                                // 323: felix.rpc.SourceTopic.ConfigsEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	263, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	271, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
 	24,  // 2: felix.rpc.SchemaCheck.queries:type_name -> felix.rpc.SchemaQuery
-	122, // 3: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
+	130, // 3: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
 	27,  // 4: felix.rpc.SchemaRequest.verified:type_name -> felix.rpc.SchemaClient
 	29,  // 5: felix.rpc.DiskReport.largest:type_name -> felix.rpc.ReplicaSize
 	8,   // 6: felix.rpc.ReplicaSize.shard:type_name -> felix.rpc.ShardID
@@ -23984,462 +24613,478 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	37,  // 16: felix.rpc.TierCheckRequest.accept:type_name -> felix.rpc.OffsetRange
 	37,  // 17: felix.rpc.TierCheck.lost:type_name -> felix.rpc.OffsetRange
 	8,   // 18: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	264, // 19: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	265, // 20: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	266, // 21: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	267, // 22: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
-	268, // 23: felix.rpc.ShardTimes.queries:type_name -> felix.rpc.ShardTimes.ShardTime
+	272, // 19: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	273, // 20: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	274, // 21: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	275, // 22: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	276, // 23: felix.rpc.ShardTimes.queries:type_name -> felix.rpc.ShardTimes.ShardTime
 	50,  // 24: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
 	51,  // 25: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	269, // 26: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	270, // 27: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	277, // 26: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	278, // 27: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	51,  // 28: felix.rpc.FindIDsRequest.route:type_name -> felix.rpc.Route
-	271, // 29: felix.rpc.FindIDsRequest.body:type_name -> felix.rpc.FindIDsRequest.Body
-	272, // 30: felix.rpc.FoundIDs.results:type_name -> felix.rpc.FoundIDs.Result
+	279, // 29: felix.rpc.FindIDsRequest.body:type_name -> felix.rpc.FindIDsRequest.Body
+	280, // 30: felix.rpc.FoundIDs.results:type_name -> felix.rpc.FoundIDs.Result
 	51,  // 31: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	275, // 32: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	277, // 33: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
-	122, // 34: felix.rpc.HTTPRequest.credential:type_name -> felix.rpc.ClientCredential
-	280, // 35: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
-	282, // 36: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
-	276, // 37: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
-	281, // 38: felix.rpc.HTTPResult.published:type_name -> felix.rpc.HTTPResult.RecordOutcome
+	283, // 32: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	285, // 33: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	130, // 34: felix.rpc.HTTPRequest.credential:type_name -> felix.rpc.ClientCredential
+	288, // 35: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
+	290, // 36: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
+	284, // 37: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
+	289, // 38: felix.rpc.HTTPResult.published:type_name -> felix.rpc.HTTPResult.RecordOutcome
 	83,  // 39: felix.rpc.HTTPResult.jobs:type_name -> felix.rpc.Job
 	8,   // 40: felix.rpc.ActionQuery.shard:type_name -> felix.rpc.ShardID
-	283, // 41: felix.rpc.ActionQuery.position:type_name -> felix.rpc.ActionQuery.Position
-	284, // 42: felix.rpc.ActionState.records:type_name -> felix.rpc.ActionState.RecordCount
-	285, // 43: felix.rpc.ActionState.queues:type_name -> felix.rpc.ActionState.Queue
+	291, // 41: felix.rpc.ActionQuery.position:type_name -> felix.rpc.ActionQuery.Position
+	292, // 42: felix.rpc.ActionState.records:type_name -> felix.rpc.ActionState.RecordCount
+	293, // 43: felix.rpc.ActionState.queues:type_name -> felix.rpc.ActionState.Queue
 	8,   // 44: felix.rpc.ActionChange.shard:type_name -> felix.rpc.ShardID
 	8,   // 45: felix.rpc.ScheduleAuthorsRequest.shard:type_name -> felix.rpc.ShardID
 	8,   // 46: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	286, // 47: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	287, // 48: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	288, // 49: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	294, // 47: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	295, // 48: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	296, // 49: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
 	8,   // 50: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
 	8,   // 51: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	289, // 52: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	290, // 53: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	297, // 52: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	298, // 53: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
 	9,   // 54: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	291, // 55: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	299, // 55: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
 	8,   // 56: felix.rpc.QueueReservation.shard:type_name -> felix.rpc.ShardID
 	75,  // 57: felix.rpc.JobPublishCall.header:type_name -> felix.rpc.JobHeader
-	292, // 58: felix.rpc.JobPublishCall.body:type_name -> felix.rpc.JobPublishCall.Body
-	281, // 59: felix.rpc.JobPublishResult.outcomes:type_name -> felix.rpc.HTTPResult.RecordOutcome
+	300, // 58: felix.rpc.JobPublishCall.body:type_name -> felix.rpc.JobPublishCall.Body
+	289, // 59: felix.rpc.JobPublishResult.outcomes:type_name -> felix.rpc.HTTPResult.RecordOutcome
 	75,  // 60: felix.rpc.JobManageCall.header:type_name -> felix.rpc.JobHeader
-	293, // 61: felix.rpc.JobHeader.grant:type_name -> felix.rpc.JobHeader.Grant
-	122, // 62: felix.rpc.JobHeader.credential:type_name -> felix.rpc.ClientCredential
+	301, // 61: felix.rpc.JobHeader.grant:type_name -> felix.rpc.JobHeader.Grant
+	130, // 62: felix.rpc.JobHeader.credential:type_name -> felix.rpc.ClientCredential
 	75,  // 63: felix.rpc.JobClaimCall.header:type_name -> felix.rpc.JobHeader
-	294, // 64: felix.rpc.JobClaimCall.body:type_name -> felix.rpc.JobClaimCall.Body
+	302, // 64: felix.rpc.JobClaimCall.body:type_name -> felix.rpc.JobClaimCall.Body
 	75,  // 65: felix.rpc.JobAwaitCall.header:type_name -> felix.rpc.JobHeader
 	0,   // 66: felix.rpc.JobAwaitCall.body:type_name -> felix.rpc.Empty
 	75,  // 67: felix.rpc.JobUpdateCall.header:type_name -> felix.rpc.JobHeader
-	295, // 68: felix.rpc.JobUpdateCall.body:type_name -> felix.rpc.JobUpdateCall.Body
+	303, // 68: felix.rpc.JobUpdateCall.body:type_name -> felix.rpc.JobUpdateCall.Body
 	75,  // 69: felix.rpc.JobCountCall.header:type_name -> felix.rpc.JobHeader
 	0,   // 70: felix.rpc.JobCountCall.body:type_name -> felix.rpc.Empty
 	75,  // 71: felix.rpc.JobCancelCall.header:type_name -> felix.rpc.JobHeader
-	296, // 72: felix.rpc.JobCancelCall.body:type_name -> felix.rpc.JobCancelCall.Body
+	304, // 72: felix.rpc.JobCancelCall.body:type_name -> felix.rpc.JobCancelCall.Body
 	75,  // 73: felix.rpc.JobListCall.header:type_name -> felix.rpc.JobHeader
-	297, // 74: felix.rpc.JobListCall.body:type_name -> felix.rpc.JobListCall.Body
+	305, // 74: felix.rpc.JobListCall.body:type_name -> felix.rpc.JobListCall.Body
 	75,  // 75: felix.rpc.DeadLetterCall.header:type_name -> felix.rpc.JobHeader
-	298, // 76: felix.rpc.DeadLetterCall.body:type_name -> felix.rpc.DeadLetterCall.Body
-	299, // 77: felix.rpc.Job.failure:type_name -> felix.rpc.Job.Failure
-	301, // 78: felix.rpc.Job.record:type_name -> felix.rpc.Job.Record
+	306, // 76: felix.rpc.DeadLetterCall.body:type_name -> felix.rpc.DeadLetterCall.Body
+	307, // 77: felix.rpc.Job.failure:type_name -> felix.rpc.Job.Failure
+	309, // 78: felix.rpc.Job.record:type_name -> felix.rpc.Job.Record
 	83,  // 79: felix.rpc.JobClaimResult.jobs:type_name -> felix.rpc.Job
-	282, // 80: felix.rpc.JobClaimResult.failures:type_name -> felix.rpc.HTTPResult.Outcome
-	282, // 81: felix.rpc.JobUpdateResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
+	290, // 80: felix.rpc.JobClaimResult.failures:type_name -> felix.rpc.HTTPResult.Outcome
+	290, // 81: felix.rpc.JobUpdateResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
 	83,  // 82: felix.rpc.JobPage.jobs:type_name -> felix.rpc.Job
 	8,   // 83: felix.rpc.QueuePageQuery.shard:type_name -> felix.rpc.ShardID
 	89,  // 84: felix.rpc.QueuePageQuery.since:type_name -> felix.rpc.QueueCheckpoint
 	8,   // 85: felix.rpc.QueuePageUpdate.shard:type_name -> felix.rpc.ShardID
 	89,  // 86: felix.rpc.QueuePageResult.checkpoint:type_name -> felix.rpc.QueueCheckpoint
-	302, // 87: felix.rpc.ScheduleDefinition.timing:type_name -> felix.rpc.ScheduleDefinition.Timing
-	303, // 88: felix.rpc.ScheduleDefinition.headers:type_name -> felix.rpc.ScheduleDefinition.Header
-	8,   // 89: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
-	8,   // 90: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	304, // 91: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
-	305, // 92: felix.rpc.QueueInfo.deletion:type_name -> felix.rpc.QueueInfo.Deletion
-	105, // 93: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
-	8,   // 94: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
-	8,   // 95: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
-	8,   // 96: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
-	8,   // 97: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
-	8,   // 98: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	307, // 99: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
-	308, // 100: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
-	119, // 101: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
-	119, // 102: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
-	123, // 103: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	309, // 104: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
-	122, // 105: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
-	126, // 106: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
-	127, // 107: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
-	128, // 108: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
-	129, // 109: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
-	130, // 110: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
-	132, // 111: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
-	133, // 112: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
-	134, // 113: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
-	135, // 114: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
-	136, // 115: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
-	137, // 116: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
-	138, // 117: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
-	139, // 118: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
-	140, // 119: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
-	141, // 120: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
-	142, // 121: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
-	143, // 122: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
-	144, // 123: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
-	145, // 124: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
-	146, // 125: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
-	147, // 126: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
-	148, // 127: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
-	149, // 128: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
-	150, // 129: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
-	151, // 130: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
-	152, // 131: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
-	153, // 132: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
-	154, // 133: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
-	155, // 134: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
-	156, // 135: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
-	157, // 136: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
-	158, // 137: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
-	159, // 138: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
-	160, // 139: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
-	161, // 140: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
-	162, // 141: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
-	164, // 142: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
-	169, // 143: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
-	163, // 144: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
-	170, // 145: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
-	171, // 146: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
-	172, // 147: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
-	174, // 148: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
-	175, // 149: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
-	176, // 150: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
-	177, // 151: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
-	178, // 152: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
-	179, // 153: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
-	180, // 154: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
-	181, // 155: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
-	182, // 156: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
-	183, // 157: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
-	131, // 158: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	234, // 159: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
-	243, // 160: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
-	244, // 161: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
-	245, // 162: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
-	261, // 163: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
-	235, // 164: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
-	237, // 165: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
-	238, // 166: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
-	249, // 167: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
-	253, // 168: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
-	254, // 169: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
-	252, // 170: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
-	250, // 171: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
-	236, // 172: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
-	165, // 173: felix.rpc.Command.report_missing_logs:type_name -> felix.rpc.ReportMissingLogs
-	167, // 174: felix.rpc.Command.report_later_epochs:type_name -> felix.rpc.ReportLaterEpochs
-	251, // 175: felix.rpc.Command.record_delay:type_name -> felix.rpc.RecordDelay
-	124, // 176: felix.rpc.Command.change_sqs_queue:type_name -> felix.rpc.ChangeSQSQueue
-	125, // 177: felix.rpc.Command.enable_key_pairs:type_name -> felix.rpc.EnableKeyPairs
-	191, // 178: felix.rpc.ChangeSQSQueue.topic:type_name -> felix.rpc.NewTopic
-	310, // 179: felix.rpc.ChangeSQSQueue.attributes:type_name -> felix.rpc.ChangeSQSQueue.AttributesEntry
-	202, // 180: felix.rpc.ChangeSQSQueue.settings:type_name -> felix.rpc.ConfigChange
-	190, // 181: felix.rpc.EnableKeyPairs.key:type_name -> felix.rpc.NewSigningKey
-	184, // 182: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	184, // 183: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	185, // 184: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	193, // 185: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
-	193, // 186: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
-	186, // 187: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	187, // 188: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	188, // 189: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	189, // 190: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	188, // 191: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	190, // 192: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	191, // 193: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	192, // 194: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	193, // 195: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	194, // 196: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	193, // 197: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	195, // 198: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	190, // 199: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	193, // 200: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	194, // 201: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	196, // 202: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	197, // 203: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	198, // 204: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	194, // 205: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	196, // 206: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	193, // 207: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	190, // 208: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	199, // 209: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
-	8,   // 210: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	166, // 211: felix.rpc.ReportMissingLogs.logs:type_name -> felix.rpc.MissingLog
-	8,   // 212: felix.rpc.MissingLog.shard:type_name -> felix.rpc.ShardID
-	168, // 213: felix.rpc.ReportLaterEpochs.logs:type_name -> felix.rpc.LaterEpoch
-	8,   // 214: felix.rpc.LaterEpoch.shard:type_name -> felix.rpc.ShardID
-	200, // 215: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	201, // 216: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	202, // 217: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	173, // 218: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
-	203, // 219: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	204, // 220: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	205, // 221: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	202, // 222: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	195, // 223: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	195, // 224: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	7,   // 225: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	195, // 226: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	206, // 227: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	195, // 228: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	7,   // 229: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	311, // 230: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	184, // 231: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	7,   // 232: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	208, // 233: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	209, // 234: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	195, // 235: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	202, // 236: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	210, // 237: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	211, // 238: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	9,   // 239: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	212, // 240: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	212, // 241: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	9,   // 242: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	213, // 243: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	214, // 244: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	203, // 245: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	312, // 246: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	215, // 247: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	216, // 248: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	217, // 249: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
-	229, // 250: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
-	230, // 251: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
-	219, // 252: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
-	227, // 253: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
-	227, // 254: felix.rpc.CopiedGroup.queues:type_name -> felix.rpc.CopiedOffset
-	8,   // 255: felix.rpc.CopiedGroup.with_state:type_name -> felix.rpc.ShardID
-	224, // 256: felix.rpc.CopiedGroupList.groups:type_name -> felix.rpc.CopiedGroupTopics
-	8,   // 257: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
-	219, // 258: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
-	227, // 259: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
-	219, // 260: felix.rpc.AppliedSnapshot.unreadable:type_name -> felix.rpc.WaitingGroup
-	219, // 261: felix.rpc.AppliedSnapshot.abandoned:type_name -> felix.rpc.WaitingGroup
-	8,   // 262: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
-	233, // 263: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
-	233, // 264: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
-	226, // 265: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
-	232, // 266: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
-	232, // 267: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
-	231, // 268: felix.rpc.MirrorDiscovery.schedules:type_name -> felix.rpc.MirrorSchedules
-	232, // 269: felix.rpc.MirrorDiscovery.omitted_settings:type_name -> felix.rpc.MirrorNote
-	241, // 270: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
-	239, // 271: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
-	239, // 272: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
-	242, // 273: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
-	240, // 274: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
-	239, // 275: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
-	247, // 276: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
-	246, // 277: felix.rpc.SyncMirror.settings:type_name -> felix.rpc.SourceSettings
-	313, // 278: felix.rpc.SourceSettings.values:type_name -> felix.rpc.SourceSettings.ValuesEntry
-	314, // 279: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
-	248, // 280: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
-	258, // 281: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
-	259, // 282: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
-	8,   // 283: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
-	255, // 284: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
-	260, // 285: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
-	256, // 286: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
-	257, // 287: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
-	262, // 288: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
-	45,  // 289: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	45,  // 290: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	45,  // 291: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	46,  // 292: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	8,   // 293: felix.rpc.ShardTimes.ShardTime.shard:type_name -> felix.rpc.ShardID
-	9,   // 294: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	278, // 295: felix.rpc.FindIDsRequest.Body.ids:type_name -> felix.rpc.HTTPRequest.RecordID
-	281, // 296: felix.rpc.FoundIDs.Result.outcomes:type_name -> felix.rpc.HTTPResult.RecordOutcome
-	273, // 297: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
-	273, // 298: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
-	274, // 299: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
-	9,   // 300: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	276, // 301: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	276, // 302: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
-	279, // 303: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
-	273, // 304: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
-	278, // 305: felix.rpc.HTTPRequest.Operation.ids:type_name -> felix.rpc.HTTPRequest.RecordID
-	96,  // 306: felix.rpc.HTTPRequest.Operation.schedule:type_name -> felix.rpc.ScheduleDefinition
-	9,   // 307: felix.rpc.HTTPResult.RecordOutcome.err:type_name -> felix.rpc.Error
-	9,   // 308: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
-	8,   // 309: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	8,   // 310: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	278, // 311: felix.rpc.JobPublishCall.Body.ids:type_name -> felix.rpc.HTTPRequest.RecordID
-	279, // 312: felix.rpc.JobUpdateCall.Body.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
-	300, // 313: felix.rpc.Job.Record.headers:type_name -> felix.rpc.Job.Header
-	104, // 314: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	306, // 315: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
-	17,  // 316: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 317: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 318: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	19,  // 319: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 320: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	21,  // 321: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	26,  // 322: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	23,  // 323: felix.rpc.Schemas.Check:input_type -> felix.rpc.SchemaCheck
-	0,   // 324: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	30,  // 325: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 326: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	36,  // 327: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
-	36,  // 328: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
-	38,  // 329: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
-	0,   // 330: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
-	6,   // 331: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	43,  // 332: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 333: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	4,   // 334: felix.rpc.Broker.SchemaRejections:input_type -> felix.rpc.Bytes
-	47,  // 335: felix.rpc.Broker.RecordsSince:input_type -> felix.rpc.ShardTimes
-	8,   // 336: felix.rpc.Broker.OldestRecord:input_type -> felix.rpc.ShardID
-	52,  // 337: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	54,  // 338: felix.rpc.Streams.FindIDs:input_type -> felix.rpc.FindIDsRequest
-	56,  // 339: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	58,  // 340: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
-	58,  // 341: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
-	60,  // 342: felix.rpc.Actions.Inspect:input_type -> felix.rpc.ActionQuery
-	62,  // 343: felix.rpc.Actions.Apply:input_type -> felix.rpc.ActionChange
-	64,  // 344: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	63,  // 345: felix.rpc.Release.ScheduleAuthors:input_type -> felix.rpc.ScheduleAuthorsRequest
-	66,  // 346: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	68,  // 347: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	70,  // 348: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	8,   // 349: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	108, // 350: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	101, // 351: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	102, // 352: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	101, // 353: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	107, // 354: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
-	102, // 355: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
-	102, // 356: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
-	99,  // 357: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
-	90,  // 358: felix.rpc.Queues.ReadPage:input_type -> felix.rpc.QueuePageQuery
-	92,  // 359: felix.rpc.Queues.ApplyPage:input_type -> felix.rpc.QueuePageUpdate
-	102, // 360: felix.rpc.Queues.CreateIfEmpty:input_type -> felix.rpc.QueueSeek
-	71,  // 361: felix.rpc.Queues.Reserve:input_type -> felix.rpc.QueueReservation
-	101, // 362: felix.rpc.Queues.Unreserve:input_type -> felix.rpc.QueueRef
-	76,  // 363: felix.rpc.Jobs.Claim:input_type -> felix.rpc.JobClaimCall
-	77,  // 364: felix.rpc.Jobs.Await:input_type -> felix.rpc.JobAwaitCall
-	78,  // 365: felix.rpc.Jobs.Update:input_type -> felix.rpc.JobUpdateCall
-	79,  // 366: felix.rpc.Jobs.Count:input_type -> felix.rpc.JobCountCall
-	80,  // 367: felix.rpc.Jobs.Cancel:input_type -> felix.rpc.JobCancelCall
-	81,  // 368: felix.rpc.Jobs.List:input_type -> felix.rpc.JobListCall
-	82,  // 369: felix.rpc.Jobs.ChangeDeadLetters:input_type -> felix.rpc.DeadLetterCall
-	72,  // 370: felix.rpc.Jobs.Publish:input_type -> felix.rpc.JobPublishCall
-	79,  // 371: felix.rpc.Jobs.Size:input_type -> felix.rpc.JobCountCall
-	74,  // 372: felix.rpc.Jobs.Manage:input_type -> felix.rpc.JobManageCall
-	95,  // 373: felix.rpc.Schedules.ApplyPage:input_type -> felix.rpc.SchedulePageUpdate
-	97,  // 374: felix.rpc.ShareGroups.Subscription:input_type -> felix.rpc.ShareSubscriptionQuery
-	109, // 375: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	110, // 376: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 377: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 378: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	111, // 379: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
-	121, // 380: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 381: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	116, // 382: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 383: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 384: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 385: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 386: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 387: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	114, // 388: felix.rpc.Controller.VerifySignature:input_type -> felix.rpc.SignedRequest
-	0,   // 389: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
-	220, // 390: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
-	222, // 391: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
-	228, // 392: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
-	0,   // 393: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 394: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	18,  // 395: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 396: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 397: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 398: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	22,  // 399: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	25,  // 400: felix.rpc.Schemas.Check:output_type -> felix.rpc.SchemaCheckResults
-	33,  // 401: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	31,  // 402: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 403: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	40,  // 404: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
-	40,  // 405: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
-	39,  // 406: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
-	28,  // 407: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
-	44,  // 408: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 409: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	49,  // 410: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	42,  // 411: felix.rpc.Broker.SchemaRejections:output_type -> felix.rpc.SchemaRejectionSummary
-	48,  // 412: felix.rpc.Broker.RecordsSince:output_type -> felix.rpc.RecordCounts
-	1,   // 413: felix.rpc.Broker.OldestRecord:output_type -> felix.rpc.Int64
-	53,  // 414: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	55,  // 415: felix.rpc.Streams.FindIDs:output_type -> felix.rpc.FoundIDs
-	57,  // 416: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	59,  // 417: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
-	59,  // 418: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
-	61,  // 419: felix.rpc.Actions.Inspect:output_type -> felix.rpc.ActionState
-	0,   // 420: felix.rpc.Actions.Apply:output_type -> felix.rpc.Empty
-	65,  // 421: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	6,   // 422: felix.rpc.Release.ScheduleAuthors:output_type -> felix.rpc.Strings
-	67,  // 423: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	69,  // 424: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 425: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	103, // 426: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	106, // 427: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
-	104, // 428: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 429: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 430: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	0,   // 431: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
-	225, // 432: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
-	0,   // 433: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
-	100, // 434: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
-	91,  // 435: felix.rpc.Queues.ReadPage:output_type -> felix.rpc.QueuePage
-	93,  // 436: felix.rpc.Queues.ApplyPage:output_type -> felix.rpc.QueuePageResult
-	0,   // 437: felix.rpc.Queues.CreateIfEmpty:output_type -> felix.rpc.Empty
-	0,   // 438: felix.rpc.Queues.Reserve:output_type -> felix.rpc.Empty
-	0,   // 439: felix.rpc.Queues.Unreserve:output_type -> felix.rpc.Empty
-	84,  // 440: felix.rpc.Jobs.Claim:output_type -> felix.rpc.JobClaimResult
-	0,   // 441: felix.rpc.Jobs.Await:output_type -> felix.rpc.Empty
-	85,  // 442: felix.rpc.Jobs.Update:output_type -> felix.rpc.JobUpdateResult
-	86,  // 443: felix.rpc.Jobs.Count:output_type -> felix.rpc.JobCounts
-	3,   // 444: felix.rpc.Jobs.Cancel:output_type -> felix.rpc.String
-	87,  // 445: felix.rpc.Jobs.List:output_type -> felix.rpc.JobPage
-	1,   // 446: felix.rpc.Jobs.ChangeDeadLetters:output_type -> felix.rpc.Int64
-	73,  // 447: felix.rpc.Jobs.Publish:output_type -> felix.rpc.JobPublishResult
-	86,  // 448: felix.rpc.Jobs.Size:output_type -> felix.rpc.JobCounts
-	0,   // 449: felix.rpc.Jobs.Manage:output_type -> felix.rpc.Empty
-	94,  // 450: felix.rpc.Schedules.ApplyPage:output_type -> felix.rpc.ScheduleCheckpoint
-	98,  // 451: felix.rpc.ShareGroups.Subscription:output_type -> felix.rpc.ShareSubscription
-	4,   // 452: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 453: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 454: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	113, // 455: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	112, // 456: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
-	207, // 457: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 458: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	117, // 459: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 460: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	118, // 461: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 462: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	120, // 463: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 464: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	115, // 465: felix.rpc.Controller.VerifySignature:output_type -> felix.rpc.SecretKey
-	218, // 466: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
-	221, // 467: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
-	223, // 468: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
-	0,   // 469: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
-	393, // [393:470] is the sub-list for method output_type
-	316, // [316:393] is the sub-list for method input_type
-	316, // [316:316] is the sub-list for extension type_name
-	316, // [316:316] is the sub-list for extension extendee
-	0,   // [0:316] is the sub-list for field type_name
+	8,   // 87: felix.rpc.ScheduleShards.values:type_name -> felix.rpc.ShardID
+	8,   // 88: felix.rpc.TickWrite.shard:type_name -> felix.rpc.ShardID
+	8,   // 89: felix.rpc.TickSearch.shard:type_name -> felix.rpc.ShardID
+	310, // 90: felix.rpc.TicksFound.ticks:type_name -> felix.rpc.TicksFound.Tick
+	8,   // 91: felix.rpc.TickLocate.shard:type_name -> felix.rpc.ShardID
+	311, // 92: felix.rpc.ScheduleDefinition.timing:type_name -> felix.rpc.ScheduleDefinition.Timing
+	312, // 93: felix.rpc.ScheduleDefinition.headers:type_name -> felix.rpc.ScheduleDefinition.Header
+	8,   // 94: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
+	8,   // 95: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
+	313, // 96: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	314, // 97: felix.rpc.QueueInfo.deletion:type_name -> felix.rpc.QueueInfo.Deletion
+	113, // 98: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
+	8,   // 99: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
+	8,   // 100: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
+	8,   // 101: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
+	8,   // 102: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
+	8,   // 103: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
+	316, // 104: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
+	317, // 105: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	127, // 106: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
+	127, // 107: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
+	131, // 108: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
+	318, // 109: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	130, // 110: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
+	134, // 111: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
+	135, // 112: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
+	136, // 113: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
+	137, // 114: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
+	138, // 115: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
+	140, // 116: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
+	141, // 117: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
+	142, // 118: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
+	143, // 119: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
+	144, // 120: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
+	145, // 121: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
+	146, // 122: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
+	147, // 123: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
+	148, // 124: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
+	149, // 125: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
+	150, // 126: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
+	151, // 127: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
+	152, // 128: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
+	153, // 129: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
+	154, // 130: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
+	155, // 131: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
+	156, // 132: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
+	157, // 133: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
+	158, // 134: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
+	159, // 135: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
+	160, // 136: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
+	161, // 137: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
+	162, // 138: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
+	163, // 139: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
+	164, // 140: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
+	165, // 141: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
+	166, // 142: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
+	167, // 143: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
+	168, // 144: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
+	169, // 145: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
+	170, // 146: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
+	172, // 147: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
+	177, // 148: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
+	171, // 149: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
+	178, // 150: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
+	179, // 151: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
+	180, // 152: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
+	182, // 153: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
+	183, // 154: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
+	184, // 155: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
+	185, // 156: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
+	186, // 157: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
+	187, // 158: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
+	188, // 159: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
+	189, // 160: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
+	190, // 161: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
+	191, // 162: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
+	139, // 163: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
+	242, // 164: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
+	251, // 165: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
+	252, // 166: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
+	253, // 167: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
+	269, // 168: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
+	243, // 169: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
+	245, // 170: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
+	246, // 171: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
+	257, // 172: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
+	261, // 173: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
+	262, // 174: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
+	260, // 175: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
+	258, // 176: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
+	244, // 177: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
+	173, // 178: felix.rpc.Command.report_missing_logs:type_name -> felix.rpc.ReportMissingLogs
+	175, // 179: felix.rpc.Command.report_later_epochs:type_name -> felix.rpc.ReportLaterEpochs
+	259, // 180: felix.rpc.Command.record_delay:type_name -> felix.rpc.RecordDelay
+	132, // 181: felix.rpc.Command.change_sqs_queue:type_name -> felix.rpc.ChangeSQSQueue
+	133, // 182: felix.rpc.Command.enable_key_pairs:type_name -> felix.rpc.EnableKeyPairs
+	199, // 183: felix.rpc.ChangeSQSQueue.topic:type_name -> felix.rpc.NewTopic
+	319, // 184: felix.rpc.ChangeSQSQueue.attributes:type_name -> felix.rpc.ChangeSQSQueue.AttributesEntry
+	210, // 185: felix.rpc.ChangeSQSQueue.settings:type_name -> felix.rpc.ConfigChange
+	198, // 186: felix.rpc.EnableKeyPairs.key:type_name -> felix.rpc.NewSigningKey
+	192, // 187: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	192, // 188: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	193, // 189: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	201, // 190: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
+	201, // 191: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
+	194, // 192: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	195, // 193: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	196, // 194: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	197, // 195: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	196, // 196: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	198, // 197: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	199, // 198: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	200, // 199: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	201, // 200: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	202, // 201: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	201, // 202: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	203, // 203: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	198, // 204: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	201, // 205: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	202, // 206: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	204, // 207: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	205, // 208: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	206, // 209: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	202, // 210: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	204, // 211: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	201, // 212: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	198, // 213: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	207, // 214: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	8,   // 215: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
+	174, // 216: felix.rpc.ReportMissingLogs.logs:type_name -> felix.rpc.MissingLog
+	8,   // 217: felix.rpc.MissingLog.shard:type_name -> felix.rpc.ShardID
+	176, // 218: felix.rpc.ReportLaterEpochs.logs:type_name -> felix.rpc.LaterEpoch
+	8,   // 219: felix.rpc.LaterEpoch.shard:type_name -> felix.rpc.ShardID
+	208, // 220: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	209, // 221: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	210, // 222: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	181, // 223: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
+	211, // 224: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	212, // 225: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	213, // 226: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	210, // 227: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	203, // 228: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	203, // 229: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	7,   // 230: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	203, // 231: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	214, // 232: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	203, // 233: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	7,   // 234: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	320, // 235: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	192, // 236: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	7,   // 237: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	216, // 238: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	217, // 239: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	203, // 240: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	210, // 241: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	218, // 242: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	219, // 243: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	9,   // 244: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	220, // 245: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	220, // 246: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	9,   // 247: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	221, // 248: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	222, // 249: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	211, // 250: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	321, // 251: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	223, // 252: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	224, // 253: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	225, // 254: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
+	237, // 255: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
+	238, // 256: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
+	227, // 257: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
+	235, // 258: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
+	235, // 259: felix.rpc.CopiedGroup.queues:type_name -> felix.rpc.CopiedOffset
+	8,   // 260: felix.rpc.CopiedGroup.with_state:type_name -> felix.rpc.ShardID
+	232, // 261: felix.rpc.CopiedGroupList.groups:type_name -> felix.rpc.CopiedGroupTopics
+	8,   // 262: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
+	227, // 263: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
+	235, // 264: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
+	227, // 265: felix.rpc.AppliedSnapshot.unreadable:type_name -> felix.rpc.WaitingGroup
+	227, // 266: felix.rpc.AppliedSnapshot.abandoned:type_name -> felix.rpc.WaitingGroup
+	8,   // 267: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
+	241, // 268: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
+	241, // 269: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
+	234, // 270: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
+	240, // 271: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
+	240, // 272: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
+	239, // 273: felix.rpc.MirrorDiscovery.schedules:type_name -> felix.rpc.MirrorSchedules
+	240, // 274: felix.rpc.MirrorDiscovery.omitted_settings:type_name -> felix.rpc.MirrorNote
+	249, // 275: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
+	247, // 276: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
+	247, // 277: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
+	250, // 278: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
+	248, // 279: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
+	247, // 280: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
+	255, // 281: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
+	254, // 282: felix.rpc.SyncMirror.settings:type_name -> felix.rpc.SourceSettings
+	322, // 283: felix.rpc.SourceSettings.values:type_name -> felix.rpc.SourceSettings.ValuesEntry
+	323, // 284: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
+	256, // 285: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
+	266, // 286: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
+	267, // 287: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
+	8,   // 288: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
+	263, // 289: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
+	268, // 290: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
+	264, // 291: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
+	265, // 292: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
+	270, // 293: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
+	45,  // 294: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	45,  // 295: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	45,  // 296: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	46,  // 297: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	8,   // 298: felix.rpc.ShardTimes.ShardTime.shard:type_name -> felix.rpc.ShardID
+	9,   // 299: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	286, // 300: felix.rpc.FindIDsRequest.Body.ids:type_name -> felix.rpc.HTTPRequest.RecordID
+	289, // 301: felix.rpc.FoundIDs.Result.outcomes:type_name -> felix.rpc.HTTPResult.RecordOutcome
+	281, // 302: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
+	281, // 303: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
+	282, // 304: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
+	9,   // 305: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	284, // 306: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	284, // 307: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
+	287, // 308: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
+	281, // 309: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
+	286, // 310: felix.rpc.HTTPRequest.Operation.ids:type_name -> felix.rpc.HTTPRequest.RecordID
+	104, // 311: felix.rpc.HTTPRequest.Operation.schedule:type_name -> felix.rpc.ScheduleDefinition
+	9,   // 312: felix.rpc.HTTPResult.RecordOutcome.err:type_name -> felix.rpc.Error
+	9,   // 313: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
+	8,   // 314: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	8,   // 315: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	286, // 316: felix.rpc.JobPublishCall.Body.ids:type_name -> felix.rpc.HTTPRequest.RecordID
+	287, // 317: felix.rpc.JobUpdateCall.Body.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
+	308, // 318: felix.rpc.Job.Record.headers:type_name -> felix.rpc.Job.Header
+	97,  // 319: felix.rpc.TicksFound.Tick.written:type_name -> felix.rpc.TickWritten
+	112, // 320: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	315, // 321: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
+	17,  // 322: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 323: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 324: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	19,  // 325: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 326: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	21,  // 327: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	26,  // 328: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	23,  // 329: felix.rpc.Schemas.Check:input_type -> felix.rpc.SchemaCheck
+	0,   // 330: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	30,  // 331: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 332: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	36,  // 333: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
+	36,  // 334: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
+	38,  // 335: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
+	0,   // 336: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
+	6,   // 337: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	43,  // 338: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 339: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	4,   // 340: felix.rpc.Broker.SchemaRejections:input_type -> felix.rpc.Bytes
+	47,  // 341: felix.rpc.Broker.RecordsSince:input_type -> felix.rpc.ShardTimes
+	8,   // 342: felix.rpc.Broker.OldestRecord:input_type -> felix.rpc.ShardID
+	52,  // 343: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	54,  // 344: felix.rpc.Streams.FindIDs:input_type -> felix.rpc.FindIDsRequest
+	56,  // 345: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	58,  // 346: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
+	58,  // 347: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
+	60,  // 348: felix.rpc.Actions.Inspect:input_type -> felix.rpc.ActionQuery
+	62,  // 349: felix.rpc.Actions.Apply:input_type -> felix.rpc.ActionChange
+	64,  // 350: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	63,  // 351: felix.rpc.Release.ScheduleAuthors:input_type -> felix.rpc.ScheduleAuthorsRequest
+	66,  // 352: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	68,  // 353: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	70,  // 354: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	8,   // 355: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	116, // 356: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	109, // 357: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	110, // 358: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	109, // 359: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	115, // 360: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
+	110, // 361: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
+	110, // 362: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
+	107, // 363: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
+	90,  // 364: felix.rpc.Queues.ReadPage:input_type -> felix.rpc.QueuePageQuery
+	92,  // 365: felix.rpc.Queues.ApplyPage:input_type -> felix.rpc.QueuePageUpdate
+	110, // 366: felix.rpc.Queues.CreateIfEmpty:input_type -> felix.rpc.QueueSeek
+	71,  // 367: felix.rpc.Queues.Reserve:input_type -> felix.rpc.QueueReservation
+	109, // 368: felix.rpc.Queues.Unreserve:input_type -> felix.rpc.QueueRef
+	76,  // 369: felix.rpc.Jobs.Claim:input_type -> felix.rpc.JobClaimCall
+	77,  // 370: felix.rpc.Jobs.Await:input_type -> felix.rpc.JobAwaitCall
+	78,  // 371: felix.rpc.Jobs.Update:input_type -> felix.rpc.JobUpdateCall
+	79,  // 372: felix.rpc.Jobs.Count:input_type -> felix.rpc.JobCountCall
+	80,  // 373: felix.rpc.Jobs.Cancel:input_type -> felix.rpc.JobCancelCall
+	81,  // 374: felix.rpc.Jobs.List:input_type -> felix.rpc.JobListCall
+	82,  // 375: felix.rpc.Jobs.ChangeDeadLetters:input_type -> felix.rpc.DeadLetterCall
+	72,  // 376: felix.rpc.Jobs.Publish:input_type -> felix.rpc.JobPublishCall
+	79,  // 377: felix.rpc.Jobs.Size:input_type -> felix.rpc.JobCountCall
+	74,  // 378: felix.rpc.Jobs.Manage:input_type -> felix.rpc.JobManageCall
+	103, // 379: felix.rpc.Schedules.ApplyPage:input_type -> felix.rpc.SchedulePageUpdate
+	8,   // 380: felix.rpc.Schedules.Open:input_type -> felix.rpc.ShardID
+	96,  // 381: felix.rpc.Schedules.Write:input_type -> felix.rpc.TickWrite
+	98,  // 382: felix.rpc.Schedules.Search:input_type -> felix.rpc.TickSearch
+	100, // 383: felix.rpc.Schedules.Locate:input_type -> felix.rpc.TickLocate
+	94,  // 384: felix.rpc.Schedules.FindEmpty:input_type -> felix.rpc.ScheduleShards
+	105, // 385: felix.rpc.ShareGroups.Subscription:input_type -> felix.rpc.ShareSubscriptionQuery
+	117, // 386: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	118, // 387: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 388: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 389: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	119, // 390: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
+	129, // 391: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 392: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	124, // 393: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 394: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 395: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 396: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 397: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 398: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	122, // 399: felix.rpc.Controller.VerifySignature:input_type -> felix.rpc.SignedRequest
+	0,   // 400: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
+	228, // 401: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
+	230, // 402: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
+	236, // 403: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
+	0,   // 404: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 405: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 406: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 407: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 408: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 409: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 410: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	25,  // 411: felix.rpc.Schemas.Check:output_type -> felix.rpc.SchemaCheckResults
+	33,  // 412: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	31,  // 413: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 414: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	40,  // 415: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
+	40,  // 416: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
+	39,  // 417: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
+	28,  // 418: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
+	44,  // 419: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 420: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	49,  // 421: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	42,  // 422: felix.rpc.Broker.SchemaRejections:output_type -> felix.rpc.SchemaRejectionSummary
+	48,  // 423: felix.rpc.Broker.RecordsSince:output_type -> felix.rpc.RecordCounts
+	1,   // 424: felix.rpc.Broker.OldestRecord:output_type -> felix.rpc.Int64
+	53,  // 425: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	55,  // 426: felix.rpc.Streams.FindIDs:output_type -> felix.rpc.FoundIDs
+	57,  // 427: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	59,  // 428: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
+	59,  // 429: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
+	61,  // 430: felix.rpc.Actions.Inspect:output_type -> felix.rpc.ActionState
+	0,   // 431: felix.rpc.Actions.Apply:output_type -> felix.rpc.Empty
+	65,  // 432: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	6,   // 433: felix.rpc.Release.ScheduleAuthors:output_type -> felix.rpc.Strings
+	67,  // 434: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	69,  // 435: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 436: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	111, // 437: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	114, // 438: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	112, // 439: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 440: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 441: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 442: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	233, // 443: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
+	0,   // 444: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
+	108, // 445: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
+	91,  // 446: felix.rpc.Queues.ReadPage:output_type -> felix.rpc.QueuePage
+	93,  // 447: felix.rpc.Queues.ApplyPage:output_type -> felix.rpc.QueuePageResult
+	0,   // 448: felix.rpc.Queues.CreateIfEmpty:output_type -> felix.rpc.Empty
+	0,   // 449: felix.rpc.Queues.Reserve:output_type -> felix.rpc.Empty
+	0,   // 450: felix.rpc.Queues.Unreserve:output_type -> felix.rpc.Empty
+	84,  // 451: felix.rpc.Jobs.Claim:output_type -> felix.rpc.JobClaimResult
+	0,   // 452: felix.rpc.Jobs.Await:output_type -> felix.rpc.Empty
+	85,  // 453: felix.rpc.Jobs.Update:output_type -> felix.rpc.JobUpdateResult
+	86,  // 454: felix.rpc.Jobs.Count:output_type -> felix.rpc.JobCounts
+	3,   // 455: felix.rpc.Jobs.Cancel:output_type -> felix.rpc.String
+	87,  // 456: felix.rpc.Jobs.List:output_type -> felix.rpc.JobPage
+	1,   // 457: felix.rpc.Jobs.ChangeDeadLetters:output_type -> felix.rpc.Int64
+	73,  // 458: felix.rpc.Jobs.Publish:output_type -> felix.rpc.JobPublishResult
+	86,  // 459: felix.rpc.Jobs.Size:output_type -> felix.rpc.JobCounts
+	0,   // 460: felix.rpc.Jobs.Manage:output_type -> felix.rpc.Empty
+	102, // 461: felix.rpc.Schedules.ApplyPage:output_type -> felix.rpc.ScheduleCheckpoint
+	95,  // 462: felix.rpc.Schedules.Open:output_type -> felix.rpc.TicksOpened
+	97,  // 463: felix.rpc.Schedules.Write:output_type -> felix.rpc.TickWritten
+	99,  // 464: felix.rpc.Schedules.Search:output_type -> felix.rpc.TicksFound
+	101, // 465: felix.rpc.Schedules.Locate:output_type -> felix.rpc.TicksLocated
+	94,  // 466: felix.rpc.Schedules.FindEmpty:output_type -> felix.rpc.ScheduleShards
+	106, // 467: felix.rpc.ShareGroups.Subscription:output_type -> felix.rpc.ShareSubscription
+	4,   // 468: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 469: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 470: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	121, // 471: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	120, // 472: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
+	215, // 473: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 474: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	125, // 475: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 476: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	126, // 477: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 478: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	128, // 479: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 480: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	123, // 481: felix.rpc.Controller.VerifySignature:output_type -> felix.rpc.SecretKey
+	226, // 482: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
+	229, // 483: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
+	231, // 484: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
+	0,   // 485: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
+	404, // [404:486] is the sub-list for method output_type
+	322, // [322:404] is the sub-list for method input_type
+	322, // [322:322] is the sub-list for extension type_name
+	322, // [322:322] is the sub-list for extension extendee
+	0,   // [0:322] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -24447,7 +25092,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 	if File_internal_rpc_internal_rpcpb_rpc_proto != nil {
 		return
 	}
-	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123].OneofWrappers = []any{
+	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131].OneofWrappers = []any{
 		(*Command_AbandonShard)(nil),
 		(*Command_ActivateSigningKey)(nil),
 		(*Command_AllocateProducerIds)(nil),
@@ -24527,7 +25172,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   315,
+			NumMessages:   324,
 			NumExtensions: 0,
 			NumServices:   21,
 		},
