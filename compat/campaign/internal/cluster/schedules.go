@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,7 +10,9 @@ import (
 	"math/rand/v2"
 	"net/url"
 	"strconv"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -28,13 +31,14 @@ const (
 	// concurrentPuts is the number of requests that set one schedule again at the same time.
 	concurrentPuts = 3
 
-	tickHeader = "felix-tick"
+	tickHeader, nameHeader = "felix-tick", "felix-schedule"
+	fenceHeader            = "fence"
 )
 
 var scheduleTopics = []string{"schedules-0", "schedules-1", "schedules-2", "schedules-3"}
 
-// scheduleWorkload keeps 1,000 schedules on Quorum topics. It sets half of them again and again, and replaces and deletes
-// the others, all through random nodes.
+// scheduleWorkload keeps 1,000 schedules on Quorum topics. It sets half of them again and again, and pauses and resumes
+// those. It replaces and deletes the others, all through random nodes.
 type scheduleWorkload struct {
 	checker scheduleChecker
 
@@ -42,13 +46,16 @@ type scheduleWorkload struct {
 	d       *deployment
 	api     harness.HTTPAPI
 	clients loops
+	// hasVersion4 is set once the cluster supports keys and pauses. During an upgrade, it does not at first.
+	hasVersion4 atomic.Bool
 }
 
 // scheduleResponse is a schedule in a response of the HTTP API.
 type scheduleResponse struct {
-	Name, Value string
-	NextTick    time.Time `json:"next_tick"` // zero if the schedule is done
-	Skipped     int64
+	Name, Key, Value string
+	Paused           bool
+	NextTick         time.Time `json:"next_tick"` // zero if the schedule is done
+	Skipped          int64
 }
 
 func (w *scheduleWorkload) start(ctx context.Context, d *deployment) error {
@@ -69,6 +76,16 @@ func (w *scheduleWorkload) start(ctx context.Context, d *deployment) error {
 	for _, all := range byTopic {
 		fixed, changing, n := all[:fixedSchedules], all[fixedSchedules:], 0
 		w.clients.repeat(ctx, 250*time.Millisecond, func(ctx context.Context) { w.putAgain(ctx, fixed[rand.N(len(fixed))]) })
+		toggled := 0
+		w.clients.repeat(ctx, changePause, func(context.Context) {
+			if !w.checkVersion4(ctx, fixed[0].topic) {
+				return
+			}
+			if err := w.togglePause(ctx, fixed[toggled%len(fixed)]); err != nil && ctx.Err() == nil {
+				w.checker.Failf("%v", err)
+			}
+			toggled++
+		})
 		// Stopping the loop does not interrupt a change, so each is acknowledged in the end.
 		w.clients.repeat(ctx, changePause, func(context.Context) {
 			i := n % len(changing)
@@ -85,18 +102,53 @@ func (w *scheduleWorkload) start(ctx context.Context, d *deployment) error {
 }
 
 func (w *scheduleWorkload) createSchedules(ctx context.Context, topic string) (all []*definition, _ error) {
-	if err := w.d.create(ctx, "stream", topic, 1, 3, "Quorum"); err != nil {
+	if err := w.d.create(ctx, "stream", topic, 3, 3, "Quorum"); err != nil {
 		return nil, err
 	}
 	w.add("ticks of "+topic, 0)
+	w.checkVersion4(ctx, topic)
 	for range schedulesPerTopic {
-		def := w.checker.define(topic, "", randomTiming(time.Minute))
+		def := w.define(topic, "", randomTiming(time.Minute))
 		if err := w.put(ctx, def); err != nil {
 			return nil, err
 		}
 		all = append(all, def)
 	}
 	return all, nil
+}
+
+// checkVersion4 updates and returns hasVersion4. Only such a cluster looks for the schedule that a pause names.
+func (w *scheduleWorkload) checkVersion4(ctx context.Context, topic string) bool {
+	if !w.hasVersion4.Load() {
+		err := w.call(ctx, "POST /topics/"+topic+"/schedules/missing/pause", nil, new(any))
+		if err != nil && strings.Contains(err.Error(), "no such schedule") {
+			w.hasVersion4.Store(true)
+		}
+	}
+	return w.hasVersion4.Load()
+}
+
+// define returns a new definition. A third of them share a few keys, and the others have their names as keys.
+func (w *scheduleWorkload) define(topic, name string, t timing) *definition {
+	def := w.checker.define(topic, name, t)
+	if w.hasVersion4.Load() && rand.N(3) == 0 {
+		def.key = fmt.Sprint("customer-", rand.N(20))
+	}
+	return def
+}
+
+// togglePause pauses or resumes def. No tick may lie between the two fences.
+func (w *scheduleWorkload) togglePause(ctx context.Context, def *definition) error {
+	if def.paused = !def.paused; def.paused {
+		if err := w.retry(ctx, "POST "+def.path()+"/pause", nil, new(any)); err != nil {
+			return err
+		}
+		return w.writeFence(ctx, def, pauseFence)
+	}
+	if err := w.writeFence(ctx, def, resumeFence); err != nil {
+		return err
+	}
+	return w.retry(ctx, "POST "+def.path()+"/resume", nil, new(any))
 }
 
 // randomTiming returns an interval, a cron expression, or a single time that is at most horizon away.
@@ -138,6 +190,9 @@ func (def *definition) path() string { return "/topics/" + def.topic + "/schedul
 
 func (def *definition) body() []byte {
 	fields := map[string]any{"value": strconv.Itoa(def.number)}
+	if def.key != "" {
+		fields["key"] = def.key
+	}
 	if def.cron {
 		fields["cron"] = "* * * * *"
 	} else if def.everyMs != 0 {
@@ -200,29 +255,44 @@ func (w *scheduleWorkload) change(ctx context.Context, old *definition) (*defini
 	w.checker.observe(old, response)
 	next := randomTiming(5 * time.Second)
 	if rand.N(2) == 0 {
-		def := w.checker.define(old.topic, old.name, next)
+		def := w.define(old.topic, old.name, next)
 		if err := w.put(ctx, def); err != nil {
 			return old, err
 		}
-		return def, w.writeFence(ctx, old)
+		return def, w.writeFence(ctx, old, endFence)
 	}
 	if err := w.retry(ctx, "DELETE "+old.path(), nil, new(any)); err != nil {
 		return old, err
 	}
-	def := w.checker.define(old.topic, "", next)
-	return def, errors.Join(w.writeFence(ctx, old), w.put(ctx, def))
+	def := w.define(old.topic, "", next)
+	return def, errors.Join(w.writeFence(ctx, old, endFence), w.put(ctx, def))
 }
 
-// writeFence marks the end of def in its topic. That orders the acknowledgement and the ticks without a clock.
-func (w *scheduleWorkload) writeFence(ctx context.Context, def *definition) error {
-	w.checker.end(def)
-	return w.retry(ctx, "POST /topics/"+def.topic+"/records?key="+def.name, []byte(strconv.Itoa(def.number)), new(any))
+// writeFence marks a change of def in the partition of its key. That orders the change and the ticks without a clock.
+func (w *scheduleWorkload) writeFence(ctx context.Context, def *definition, kind fenceKind) error {
+	if kind == endFence {
+		w.checker.end(def)
+	}
+	query := url.Values{
+		"key": {cmp.Or(def.key, def.name)}, "header": {nameHeader + ":" + def.name, fenceHeader + ":" + string(kind)},
+	}
+	if w.checker.keepsPartition0(def) {
+		query.Set("partition", "0")
+	}
+	return w.retry(ctx, "POST /topics/"+def.topic+"/records?"+query.Encode(), []byte(strconv.Itoa(def.number)), new(any))
 }
 
 func (w *scheduleWorkload) check() []string { return w.checker.Failures() }
 
 func (w *scheduleWorkload) finish(ctx context.Context) (string, error) {
 	w.clients.stop()
+	for _, def := range w.checker.definitions {
+		if def.paused {
+			if err := w.togglePause(ctx, def); err != nil {
+				return "", err
+			}
+		}
+	}
 	stopped, listed := time.Now(), map[string]scheduleResponse{}
 	for _, topic := range scheduleTopics {
 		err := await(ctx, "the due ticks of "+topic, func(ctx context.Context) error {
@@ -275,12 +345,19 @@ func (w *scheduleWorkload) listAfter(ctx context.Context, topic string, due time
 }
 
 func parseScheduleRecord(r *kgo.Record) (scheduleRecord, error) {
-	record := scheduleRecord{name: string(r.Key), offset: r.Offset, writtenMs: r.Timestamp.UnixMilli()}
+	record := scheduleRecord{
+		name: string(r.Key), key: string(r.Key), partition: r.Partition, offset: r.Offset, writtenMs: r.Timestamp.UnixMilli(),
+	}
 	var numberErr, dueErr error
 	record.number, numberErr = strconv.Atoi(string(r.Value))
 	for _, h := range r.Headers {
-		if h.Key == tickHeader {
+		switch h.Key {
+		case tickHeader:
 			record.dueMs, dueErr = strconv.ParseInt(string(h.Value), 10, 64)
+		case nameHeader:
+			record.name = string(h.Value)
+		case fenceHeader:
+			record.fence = fenceKind(h.Value)
 		}
 	}
 	if err := errors.Join(numberErr, dueErr); err != nil {

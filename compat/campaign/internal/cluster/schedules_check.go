@@ -22,10 +22,13 @@ type definition struct {
 	timing
 	number      int
 	topic, name string
+	key         string // empty for the default
+	paused      bool   // used only by the client that pauses it
 
 	// These fields are guarded by scheduleChecker.mu.
 	reports []progressReport
 	ended   bool // its deletion or replacement was acknowledged
+	keyless bool // it was first set before metadata version 4
 }
 
 func (def *definition) String() string {
@@ -35,10 +38,22 @@ func (def *definition) String() string {
 // progressReport is the progress of a schedule in a response. Each time before nextMs has a tick, or is counted.
 type progressReport struct{ nextMs, skipped int64 }
 
-// scheduleRecord is a tick, or else a fence, which a client has written after the end of a definition was acknowledged.
+// fenceKind is the change that a fence marks.
+type fenceKind string
+
+const (
+	endFence    fenceKind = ""       // after a deletion or replacement was acknowledged
+	pauseFence  fenceKind = "pause"  // after a pause was acknowledged
+	resumeFence fenceKind = "resume" // before a resumption is sent
+)
+
+// scheduleRecord is a tick, or else a fence, which a client has written.
 type scheduleRecord struct {
-	name             string
-	number           int // of the definition
+	name, key        string
+	partition        int32
+	fence            fenceKind
+	followsPause     bool // the checker sets this for the first tick after a pause
+	number           int  // of the definition
 	offset           int64
 	dueMs, writtenMs int64
 }
@@ -47,14 +62,15 @@ func (r scheduleRecord) isFence() bool { return r.dueMs == 0 }
 
 // scheduleTotals summarizes the ticks of a run.
 type scheduleTotals struct {
-	schedules, ended        int
-	ticks, skipped, repeats int64
-	worstLatenessMs         int64
+	schedules, ended, keyed, pauses int
+	ticks, skipped, repeats         int64
+	worstLatenessMs                 int64
 }
 
 func (t scheduleTotals) String() string {
-	return fmt.Sprintf("%d schedules, %d replaced or deleted, %d ticks, %d skipped, %d repeats, worst lateness %d ms",
-		t.schedules, t.ended, t.ticks, t.skipped, t.repeats, t.worstLatenessMs)
+	return fmt.Sprintf("%d schedules, %d replaced or deleted, %d with a key of their own, %d pauses, %d ticks, "+
+		"%d skipped, %d repeats, worst lateness %d ms",
+		t.schedules, t.ended, t.keyed, t.pauses, t.ticks, t.skipped, t.repeats, t.worstLatenessMs)
 }
 
 // scheduleChecker compares the ticks in the log with the responses about their schedules. It excuses no repeated tick,
@@ -93,7 +109,13 @@ func (c *scheduleChecker) observe(def *definition, response scheduleResponse) {
 	case response.NextTick.IsZero():
 		report.nextMs = def.atMs + 1
 	}
-	def.reports = append(def.reports, report)
+	def.reports, def.keyless = append(def.reports, report), response.Key == ""
+}
+
+func (c *scheduleChecker) keepsPartition0(def *definition) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return def.keyless
 }
 
 // end records that the deletion or replacement of def was acknowledged.
@@ -128,19 +150,38 @@ func (c *scheduleChecker) compareList(listed map[string]scheduleResponse) {
 	}
 }
 
-// compareLog checks all records. Those of one topic must be in offset order.
+// compareLog checks all records. Those of one partition must be in offset order.
 func (c *scheduleChecker) compareLog(records []scheduleRecord) (totals scheduleTotals) {
 	ticks, fences := map[int][]scheduleRecord{}, map[int]int64{}
+	partitions, pauses := map[int]int32{}, map[int]fenceKind{}
 	for _, r := range records {
 		if r.number < 0 || r.number >= len(c.definitions) || c.definitions[r.number].name != r.name {
 			c.Failf("no schedule has the key and value of %+v", r)
 			continue
 		}
-		if r.isFence() {
+		def, earlier := c.definitions[r.number], ticks[r.number]
+		// The fences show where a client's records with that key go.
+		if p, seen := partitions[r.number]; seen && p != r.partition || def.key != "" && r.key != def.key {
+			c.Failf("%v has a record with another key or partition: %+v", def, r)
+		}
+		partitions[r.number] = r.partition
+		switch {
+		case !r.isFence():
+		case r.fence == endFence:
 			fences[r.number] = r.offset
 			continue
+		default:
+			if r.fence == pauseFence && pauses[r.number] != pauseFence {
+				totals.pauses++
+			}
+			pauses[r.number] = r.fence
+			continue
 		}
-		def, earlier := c.definitions[r.number], ticks[r.number]
+		if pauses[r.number] == pauseFence {
+			c.Failf("%v wrote a tick while it was paused: %+v", def, r)
+		}
+		r.followsPause = pauses[r.number] == resumeFence
+		delete(pauses, r.number)
 		totals.ticks++
 		totals.worstLatenessMs = max(totals.worstLatenessMs, r.writtenMs-r.dueMs)
 		if r.writtenMs < r.dueMs {
@@ -157,6 +198,9 @@ func (c *scheduleChecker) compareLog(records []scheduleRecord) (totals scheduleT
 		ticks[r.number] = append(earlier, r)
 	}
 	for _, def := range c.definitions {
+		if def.key != "" {
+			totals.keyed++
+		}
 		if def.ended {
 			totals.ended++
 		} else {
@@ -185,8 +229,8 @@ func (c *scheduleChecker) checkSingle(def *definition, ticks []scheduleRecord) {
 	}
 }
 
-// checkTimes checks that the ticks and the reports of an interval are on its times, and that only a late tick skips any.
-// Unlike checkCounts, it also covers the ticks between the last report and a deletion.
+// checkTimes checks that the ticks and the reports of an interval are on its times, and that only a late tick or a pause
+// skips any. Unlike checkCounts, it also covers the ticks between the last report and a deletion.
 func (c *scheduleChecker) checkTimes(def *definition, ticks []scheduleRecord) {
 	originMs := def.atMs
 	if originMs == 0 && !def.cron {
@@ -200,6 +244,9 @@ func (c *scheduleChecker) checkTimes(def *definition, ticks []scheduleRecord) {
 	for i, tick := range ticks {
 		if (tick.dueMs-originMs)%def.everyMs != 0 {
 			c.Failf("%v has a tick for another time: %+v", def, tick)
+		}
+		if tick.followsPause {
+			continue
 		}
 		if previousMs := tick.dueMs - def.everyMs; i > 0 && previousMs > max(ticks[i-1].dueMs, ticks[i-1].writtenMs) {
 			c.Failf("%v skipped %d, which was not due when it wrote %+v", def, previousMs, ticks[i-1])

@@ -26,6 +26,7 @@ func TestScheduleCheckerAccountsForEveryTime(t *testing.T) {
 	interval, anchored := timing{everyMs: 10}, timing{everyMs: 10, atMs: 5}
 	cron, single := timing{everyMs: 60_000, cron: true}, timing{atMs: 10}
 	first, second, late, fence := tickAt(10, 10), tickAt(20, 21), tickAt(10, 20), scheduleRecord{name: "s0"}
+	pause, resume := scheduleRecord{name: "s0", fence: pauseFence}, scheduleRecord{name: "s0", fence: resumeFence}
 	for name, tc := range map[string]struct {
 		timing  timing
 		reports reports
@@ -46,6 +47,9 @@ func TestScheduleCheckerAccountsForEveryTime(t *testing.T) {
 		"repeated later":       {interval, reports{{10, 0}}, log{first, second, first}, "repeated a tick"},
 		"before the end":       {interval, reports{{10, 0}}, log{first, fence}, ""},
 		"after the end":        {interval, reports{{10, 0}}, log{fence, first}, "after its end"},
+		"skipped by a pause":   {interval, reports{{10, 0}, {50, 2}}, log{first, pause, resume, tickAt(40, 40)}, ""},
+		"during a pause":       {interval, reports{{10, 0}}, log{pause, first, resume}, "while it was paused"},
+		"another partition":    {interval, reports{{10, 0}}, log{first, {name: "s0", partition: 1}}, "another key or partition"},
 		"restarted by a PUT":   {interval, reports{{10, 0}, {13, 0}}, nil, "moved its next tick"},
 		"between two times":    {interval, reports{{10, 0}}, log{tickAt(11, 11)}, "another time"},
 		"interval is done":     {interval, reports{{0, 0}}, nil, "no next tick"},
