@@ -81,7 +81,7 @@ func loadGroupReset(r *request) (any, error) {
 		return nil, err
 	}
 	g := loaded.(group)
-	page := seekPage{Group: g.Name, Back: link("groups", g.Name), Members: len(g.Members)}
+	page := seekPage{Group: g.Name, Back: link("groups", g.Name), Members: g.MemberCount()}
 	for _, t := range g.Topics {
 		page.Topics = append(page.Topics, t.Name)
 	}

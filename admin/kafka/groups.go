@@ -103,7 +103,7 @@ func (c *Client) groupRows(ctx context.Context, listed kadm.ListedGroups, states
 			if !ok {
 				continue
 			}
-			row.State, row.Type, row.ProtocolType, row.Members = v.State, v.Type, v.ProtocolType, len(v.Members)
+			row.State, row.Type, row.ProtocolType, row.Members = v.State, v.Type, v.ProtocolType, v.MemberCount()
 		}
 		if len(states) > 0 && !slices.Contains(states, row.State) {
 			continue
@@ -132,6 +132,16 @@ type Group struct {
 	// Only a Streams group has these.
 	NotReady      string // why it is in that state
 	Subtopologies []Subtopology
+	// Restricted means that the members and the fields above are unknown, because the user may not describe every topic.
+	Restricted bool
+}
+
+// MemberCount returns the number of members, or -1 if it is unknown.
+func (v Group) MemberCount() int {
+	if v.Restricted && v.State != StateEmpty {
+		return -1
+	}
+	return len(v.Members)
 }
 
 // Coordinator identifies the broker that coordinates a group.
@@ -350,9 +360,12 @@ func partitionsOf(set kadm.TopicsSet) []TopicPartitions {
 // RequireEmpty returns an error if the group has members. action names the blocked operation, such as "reset its
 // offsets".
 func (v Group) RequireEmpty(action string) error {
-	n := len(v.Members)
+	n := v.MemberCount()
 	if n == 0 {
 		return nil
+	}
+	if n < 0 {
+		return rejectedf("group %q has members: stop them before you %s; nothing was changed", v.Name, action)
 	}
 	const shown = 3
 	var members []string

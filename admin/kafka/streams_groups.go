@@ -71,17 +71,51 @@ func (c *Client) addStreamsGroups(ctx context.Context, out map[string]Group, nam
 		if err != nil {
 			return Wrap("look up "+FormatGroupNames(names), err, "")
 		}
+		var restricted []string
 		for _, g := range resp.(*kmsg.StreamsGroupDescribeResponse).Groups {
 			// Kafka advertises the API even if Streams groups are disabled.
 			err := kerr.ErrorForCode(g.ErrorCode)
 			if errors.Is(err, kerr.GroupIDNotFound) || errors.Is(err, kerr.UnsupportedVersion) {
 				continue
 			}
-			if err == nil {
+			switch {
+			case err == nil:
 				out[g.Group], err = c.streamsView(ctx, &g, coordinator)
+			case errors.Is(err, kerr.TopicAuthorizationFailed):
+				restricted, err = append(restricted, g.Group), nil
 			}
 			if err != nil {
 				return Wrap("look up group "+g.Group, err, "")
+			}
+		}
+		if err := c.addRestrictedGroups(ctx, out, restricted, coordinator); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addRestrictedGroups adds Streams groups that have a topic which the user may not describe. A user who looks after an
+// application's offsets often has no permission on its internal topics.
+func (c *Client) addRestrictedGroups(
+	ctx context.Context, out map[string]Group, names []string, coordinator Coordinator,
+) error {
+	if len(names) == 0 {
+		return nil
+	}
+	req := &kmsg.ListGroupsRequest{TypesFilter: []string{GroupTypeStreams}}
+	resp, err := req.RequestWith(ctx, c.Broker(int(coordinator.ID)))
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err != nil {
+		return Wrap("look up "+FormatGroupNames(names), err, "")
+	}
+	for _, g := range resp.Groups {
+		if slices.Contains(names, g.Group) {
+			out[g.Group] = Group{
+				Name: g.Group, State: g.GroupState, Type: GroupTypeStreams, ProtocolType: GroupTypeStreams,
+				Coordinator: coordinator, Restricted: true,
 			}
 		}
 	}

@@ -263,8 +263,7 @@ func (g *Group) CheckCommit(env *roster.Env, id string, epoch int32, classicOnly
 	}
 	readers := g.layoutOf(env, g.topology).readers
 	for _, p := range partitions {
-		held := func(i int32) bool { return m.HeldSince(Task{Subtopology: i, Partition: p.Partition}, epoch) }
-		if !slices.ContainsFunc(readers[p.Topic], held) {
+		if i, isInput := readers[p.Topic]; !isInput || !m.HeldSince(Task{Subtopology: i, Partition: p.Partition}, epoch) {
 			return roster.ErrStaleEpoch
 		}
 	}

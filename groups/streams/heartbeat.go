@@ -113,7 +113,10 @@ func (g *Group) Heartbeat(env *Env, r *Heartbeat) (Response, error) {
 		g.replaceTopology(env.Now, l)
 		m = nil
 	}
-	g.tasks = tasks
+	g.tasks = 0
+	if l.ready() { // the tasks of missing topics take no memory
+		g.tasks = tasks
+	}
 	m = g.put(env, m, &p)
 	g.stopAwaiting(m)
 	if r.Epoch == roster.JoinEpoch {
@@ -239,7 +242,7 @@ func (g *Group) fits(env *Env, m *Member, r *Heartbeat, p *Profile, t *Topology,
 		more += t.cost
 	}
 	if r.Epoch == roster.JoinEpoch {
-		more += taskCost * max(tasks-g.tasks, 0)
+		more += taskCost * max(tasks-max(g.tasks, len(g.seats)), 0)
 	}
 	return more <= 0 || env.Fits(g.Bytes(), more)
 }

@@ -73,10 +73,22 @@ func TestHugeGroupIsRejectedBeforeItCreatesTopics(t *testing.T) {
 			s.topology = mustTopology(t, Subtopology{Sources: []string{"in"}, Changelogs: tc.changelogs})
 			s.Standbys = tc.standbys
 			s.want(tc.want, newThread("a"))
-			if got := s.g.Bytes(); (got > taskCost*MaxTasks) != (tc.want == errcode.OK) {
-				t.Errorf("the group counts %d bytes", got)
+			if got := s.g.Bytes(); got > 10_000 {
+				t.Errorf("the group counts %d bytes without its topics", got)
 			}
 		})
+	}
+}
+
+func TestTasksCountOnceAgainstTheMemoryLimit(t *testing.T) {
+	s := newScript(t, 1000)
+	s.Fits = func(used, more int) bool { return used+more < taskCost*1000 }
+	s.want(errcode.GroupMaxSizeReached, newThread("a"))
+	s.Fits = func(used, more int) bool { return used+more < taskCost*1100 }
+	s.start(newThread("a"))
+	s.g, _ = Load(&s.Env, s.g.Header, s.topology, []*Member{storedCopy(s.g.Member("a"))})
+	if s.want(errcode.OK, newThread("b")); s.g.Bytes() < taskCost*1000 {
+		t.Errorf("the group counts %d bytes", s.g.Bytes())
 	}
 }
 

@@ -2,10 +2,12 @@ package streams
 
 import (
 	"cmp"
+	"container/heap"
 	"fmt"
 	"hash/fnv"
 	"maps"
 	"slices"
+	"sort"
 	"strings"
 
 	"github.com/felixlog/felix/groups/roster"
@@ -43,8 +45,8 @@ type layout struct {
 	*Topology
 	metadataVersion uint64
 	existing        map[string]roster.Topic
-	hash            uint64                  // of the existing topics' IDs and sizes
-	readers         map[ids.TopicID][]int32 // the subtopologies that read each topic
+	hash            uint64                // of the existing topics' IDs and sizes
+	readers         map[ids.TopicID]int32 // the subtopology that reads each topic
 
 	problem Status // zero if the group is ready
 	// The following are empty if the problem is MissingSource or WrongPartitions.
@@ -56,7 +58,7 @@ type layout struct {
 func newLayout(env *roster.Env, t *Topology) *layout {
 	l := &layout{
 		Topology: t, metadataVersion: env.MetadataVersion,
-		existing: map[string]roster.Topic{}, readers: map[ids.TopicID][]int32{},
+		existing: map[string]roster.Topic{}, readers: map[ids.TopicID]int32{},
 	}
 	hash := fnv.New64a()
 	for _, name := range t.Topics() {
@@ -69,7 +71,7 @@ func newLayout(env *roster.Env, t *Topology) *layout {
 	for i, s := range t.Subtopologies {
 		for _, name := range s.Inputs() {
 			if topic, ok := l.existing[name]; ok {
-				l.readers[topic.ID] = append(l.readers[topic.ID], int32(i))
+				l.readers[topic.ID] = int32(i)
 			}
 		}
 	}
@@ -164,15 +166,16 @@ func (t *Topology) repartitionCounts(sourceSize func(string) int) map[string]int
 		}
 		return largest
 	}
-	var visits []int // sorted; each is pass*n + index
+	var visits visitHeap
 	reached := make([]bool, n)
 	for i := range t.Subtopologies {
 		if largestInput(&t.Subtopologies[i]) > 0 {
-			visits, reached[i] = append(visits, i), true
+			heap.Push(&visits, i)
+			reached[i] = true
 		}
 	}
-	for ; len(visits) > 0; visits = visits[1:] {
-		now := visits[0]
+	for visits.Len() > 0 {
+		now := heap.Pop(&visits).(int)
 		s := &t.Subtopologies[now%n]
 		largest := largestInput(s)
 		for _, sink := range s.RepartitionSinks {
@@ -182,14 +185,24 @@ func (t *Topology) repartitionCounts(sourceSize func(string) int) map[string]int
 			counts[sink] = largest
 			for _, i := range readers[sink] {
 				if !reached[i] {
-					next := now + (i-now%n+n)%n
-					at, _ := slices.BinarySearch(visits, next)
-					visits, reached[i] = slices.Insert(visits, at, next), true
+					heap.Push(&visits, now+(i-now%n+n)%n)
+					reached[i] = true
 				}
 			}
 		}
 	}
 	return counts
+}
+
+// visitHeap holds the visits of subtopologies that are due, the earliest on top. Each is pass*subtopologies + index.
+type visitHeap struct{ sort.IntSlice }
+
+func (h *visitHeap) Push(visit any) { h.IntSlice = append(h.IntSlice, visit.(int)) }
+
+func (h *visitHeap) Pop() any {
+	last := h.IntSlice[h.Len()-1]
+	h.IntSlice = h.IntSlice[:h.Len()-1]
+	return last
 }
 
 // copartition gives the repartition topics of c one count in derived, or describes why it cannot. As in Kafka, the

@@ -29,7 +29,7 @@ func TestPartitionCountsFollowKafka(t *testing.T) {
 		"the maximum without source": {list: join(0, 0), missing: map[string]int32{"r1": 6, "r2": 6, "s": 6}},
 		"a source decides":           {list: join(0, 0, "four"), missing: map[string]int32{"r1": 4, "r2": 4, "s": 4}},
 		"an explicit count decides":  {list: join(3, 0), missing: map[string]int32{"r1": 3, "r2": 3, "s": 3}},
-		"sources disagree":           {list: join(0, 0, "four", "six"), status: WrongPartitions},
+		"sources disagree":           {list: join(0, 0, "four", "eight"), status: WrongPartitions},
 		"explicit counts disagree":   {list: join(3, 5), status: WrongPartitions},
 		"explicit count and source":  {list: join(3, 0, "four"), status: WrongPartitions},
 		"an existing topic counts": {
@@ -52,7 +52,7 @@ func TestPartitionCountsFollowKafka(t *testing.T) {
 			missing: map[string]int32{"r1": 4, "r2": 6},
 		},
 	} {
-		sizes := map[string]int{"two": 2, "four": 4, "six": 6}
+		sizes := map[string]int{"two": 2, "four": 4, "six": 6, "eight": 8}
 		maps.Copy(sizes, tc.existing)
 		l, missing := newLayout(&newCluster(sizes).Env.Env, mustTopology(t, tc.list...)), map[string]int32{}
 		for _, topic := range l.missing {

@@ -78,6 +78,7 @@ func NewTopology(epoch int32, subtopologies []Subtopology) (*Topology, error) {
 		return nil, invalidTopology("the topology epoch must not be negative")
 	}
 	slices.SortFunc(subtopologies, func(a, b Subtopology) int { return compareIDs(a.ID, b.ID) })
+	read := map[string]bool{}
 	for i := range subtopologies {
 		s := &subtopologies[i]
 		if i > 0 && s.ID == subtopologies[i-1].ID {
@@ -87,6 +88,14 @@ func NewTopology(epoch int32, subtopologies []Subtopology) (*Topology, error) {
 			return nil, invalidTopology("subtopology %.64q: %s", s.ID, errcode.ClientMessage(err))
 		}
 		s.sort()
+		// Kafka Streams never sends this. A group has one offset for each partition, and with several readers its tasks
+		// would not be limited by the partitions that exist.
+		for _, name := range s.Inputs() {
+			if read[name] {
+				return nil, invalidTopology("topic %s is read twice", name)
+			}
+			read[name] = true
+		}
 	}
 	// Whether each count can be derived does not depend on the sizes of the sources.
 	counts := t.repartitionCounts(func(string) int { return 1 })

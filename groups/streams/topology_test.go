@@ -22,6 +22,7 @@ func joinTopology() []Subtopology {
 func TestInvalidTopologyIsRejected(t *testing.T) {
 	for want, change := range map[string]func(s []Subtopology){
 		"two subtopologies":  func(s []Subtopology) { s[1].ID = "0" },
+		"read twice":         func(s []Subtopology) { s[1].Sources[0] = "a" },
 		"no input":           func(s []Subtopology) { s[0].Sources = nil },
 		"reserved":           func(s []Subtopology) { s[0].Sources[0] = "__consumer_offsets" },
 		"a b":                func(s []Subtopology) { s[1].Changelogs[0].Name = "a b" },
@@ -38,7 +39,7 @@ func TestInvalidTopologyIsRejected(t *testing.T) {
 			}
 		},
 		"no source topic feeds": func(s []Subtopology) {
-			s[0].Sources, s[0].RepartitionSources = nil, topics("r1")
+			s[0].Sources, s[0].RepartitionSources = nil, topics("r3")
 		},
 	} {
 		list := joinTopology()

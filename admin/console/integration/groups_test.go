@@ -67,6 +67,11 @@ func TestStreamsGroupPageShowsItsTasksOrWhyItWaits(t *testing.T) {
 	node.CreateStream("orders", 2)
 	testcluster.AwaitStreams(t, conn, join, testcluster.HasTasks)
 	b.await("/groups/g", "process-&lt;a&gt;", "queries:7070", ">0_0-1<", "no commit").without("has no tasks")
+
+	secret := createUser(t, node, "viewer", "kafka.describe:kafka-group:default/*", "kafka.describe:kafka-topic:default/orders")
+	viewer := signIn(t, node, "viewer", secret)
+	viewer.await("/groups", "<td>streams</td>", "Stable")
+	viewer.await("/groups/g", "may not describe all of its topics").without("g-changelog")
 }
 
 func TestPagesMarkAnUnavailablePartition(t *testing.T) {

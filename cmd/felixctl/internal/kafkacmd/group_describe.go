@@ -100,7 +100,7 @@ func describeGroups(
 		info := GroupInfo{
 			Group: name, State: v.State, Type: v.Type, ProtocolType: v.ProtocolType, Protocol: v.Protocol,
 			Coordinator: v.Coordinator,
-			MemberCount: len(v.Members),
+			MemberCount: v.MemberCount(),
 		}
 		if parts.state {
 			info.NotReady, info.Subtopologies = v.NotReady, v.Subtopologies
@@ -139,7 +139,7 @@ func (a *app) printGroup(info GroupInfo, parts groupSections, several, separator
 				"coordinator", fmt.Sprintf("%d (%s:%d)", info.Coordinator.ID, info.Coordinator.Host,
 					info.Coordinator.Port),
 			},
-			{"members", fmt.Sprint(info.MemberCount)},
+			{"members", formatMemberCount(info.MemberCount)},
 		}...)
 		fields = append(fields, streamsFields(info)...)
 	}
@@ -172,6 +172,13 @@ func formatProtocol(info GroupInfo) string {
 		return cli.OrDash(info.ProtocolType)
 	}
 	return cli.OrDash(info.ProtocolType) + ", " + info.Protocol
+}
+
+func formatMemberCount(n int) string {
+	if n < 0 {
+		return "unknown, because you may not describe all of the group's topics"
+	}
+	return fmt.Sprint(n)
 }
 
 // streamsFields returns the lines that only a Streams group has.
