@@ -48,7 +48,7 @@ func TestEachSQSActionNeedsItsPermissionOnABrokerOnlyNode(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		c := startSplitCluster(t)
-		c.addBroker()
+		other := c.addBroker()
 		root := c.sqsUser("default", "root", "tenant.manage tenant:default")
 		if c.broker.controller.Image().Tenant("default").KeyPairSeed != nil {
 			t.Fatal("the broker can derive every secret key")
@@ -78,6 +78,7 @@ func TestEachSQSActionNeedsItsPermissionOnABrokerOnlyNode(t *testing.T) {
 				"stranger": "group.consume group:default/default/" + queue + "/other",
 			} {
 				user := c.sqsUser("default", role+queue, permission)
+				c.check(other.controller.Sync(t.Context())) // a leader checks a forwarded request again
 				for _, r := range requests {
 					resp := user.Call(r.action, queue, strings.TrimSuffix(`"QueueName":"`+queue+`",`+r.fields, ","))
 					allowed := resp.Status == 200 || strings.Contains(resp.Body, "#ReceiptHandleIsInvalid")
@@ -178,7 +179,7 @@ func TestWaitingSQSWorkerGetsNoMessageAfterItsRevocation(t *testing.T) {
 	})
 }
 
-func TestSQSAuditsFailedSignaturesAndPurgesAndAppliesQuotas(t *testing.T) {
+func TestSQSAuditsFailuresAndChangesAndAppliesQuotas(t *testing.T) {
 	testutil.SlowWithRace(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
@@ -205,6 +206,18 @@ func TestSQSAuditsFailedSignaturesAndPurgesAndAppliesQuotas(t *testing.T) {
 		root.Expect(200, "", "PurgeQueue", "jobs", "")
 		if n := c.brokerLogs.FilterField(zap.String("operation", "PurgeQueue")).Len(); n != 1 {
 			t.Errorf("%d purges are audited", n)
+		}
+
+		manager := c.sqsUser("default", "manager", "group.manage group:default/default/jobs/sqs")
+		manager.Expect(403, "#AccessDenied", "DeleteQueue", "jobs", "")
+		manager.Expect(403, "#AccessDenied", "SetQueueAttributes", "jobs", `"Attributes":{"MessageRetentionPeriod":"60"}`)
+		for _, want := range [][3]string{
+			{"administrative change", "operation", "CreateQueue"}, {"permission denied", "action", "ChangeSQSQueue"},
+			{"permission denied", "action", "SetQueueAttributes"},
+		} {
+			if n := c.brokerLogs.FilterMessage(want[0]).FilterField(zap.String(want[1], want[2])).Len(); n != 1 {
+				t.Errorf("%d entries like %q", n, want)
+			}
 		}
 
 		res, err := c.controller.seeder.Propose(t.Context(), metadata.SetClientQuotas{Changes: []metadata.QuotaChange{{

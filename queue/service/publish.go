@@ -200,7 +200,7 @@ func (l leading) publish(ctx context.Context, c publishCall) (res published, _ e
 	// An interrupted creation can leave only the queue's settings, and retention spares only the jobs of a group. On a
 	// read-only topic, the write fails with the better error.
 	if err == nil && !exists && !l.topic.ReadOnly() {
-		err = q.Start(ctx, Earliest, 0)
+		err = q.join(ctx)
 	}
 	if err != nil {
 		return res, err

@@ -183,6 +183,18 @@ func TestQueueThatAnotherProtocolHasDeletedTakesNoMessageUntilItIsCreated(t *tes
 	})
 }
 
+func TestMessageDoesNotReviveADeletedQueueOnAnAddedPartition(t *testing.T) {
+	testSQS(t, 1, func(t *testing.T, c *cluster) {
+		c.create("jobs")
+		c.deleteNatively("jobs")
+		_, err := kadm.NewClient(c.kafka()).CreatePartitions(t.Context(), 7, "jobs")
+		testutil.Must(t, err)
+		for range 32 {
+			c.Expect(400, notFound, "SendMessage", "jobs", `"MessageBody":"skipped"`)
+		}
+	})
+}
+
 func TestQueueThatIsCreatedAgainGetsTheRetentionThatItOnlyReported(t *testing.T) {
 	testSQS(t, 1, func(t *testing.T, c *cluster) {
 		c.create("jobs")
