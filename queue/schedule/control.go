@@ -115,7 +115,7 @@ func (s *Service) runNow(ctx context.Context, t *metadata.Topic, name, principal
 		return out, err
 	}
 	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{})
-	def.appendTick(b, out.TickMs)
+	def.appendTick(b, out.TickMs, recordbatch.RecordHeader{Key: []byte(ManualHeader), Value: []byte("true")})
 	out.Partition = s.partitionOf(t, &def.Definition)
 	w := Write{Shard: t.Shard(out.Partition), Principal: principal, PayloadBytes: def.payloadBytes()}
 	if w.Batch, err = b.Build(); err != nil {

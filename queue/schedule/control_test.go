@@ -1,10 +1,12 @@
 package schedule_test
 
 import (
+	"bytes"
 	"testing"
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/queue/schedule"
 )
 
@@ -77,6 +79,12 @@ func TestRunWritesAnAdditionalTick(t *testing.T) {
 		h.control("b", schedule.Resume)
 		h.advance(time.Minute)
 		second.wantTicks("b@1m0s b@59.999s+1ms b@2m0s")
+		h.ok(second.Term().Scan(h.ctx, func(batch []byte) error {
+			h.eachRecord(batch, func(r *recordbatch.Record) {
+				h.equal("is marked last", bytes.HasSuffix(r.Body(), []byte(schedule.ManualHeader+"\x08true")), r.Offset == 1)
+			})
+			return nil
+		}))
 
 		// A router would repeat the request after this error.
 		second.intercept(nil, func([]byte) error { return errcode.New(errcode.NotLeader, "moved") })

@@ -29,6 +29,10 @@ const TickHeader = "felix-tick"
 // NameHeader is the header of a tick that has the schedule's name, if that differs from the key.
 const NameHeader = "felix-schedule"
 
+// ManualHeader marks a tick of the action Run. It follows TickHeader, so a mirror takes the tick for a client's write
+// and waits for it: unlike a regular one, no copied schedule would write it again.
+const ManualHeader = "felix-manual"
+
 // Definition is what a client sets. Each tick has the key, the value, and the headers with TickHeader.
 type Definition struct {
 	Name string
@@ -144,7 +148,7 @@ func (d *Definition) owned() Definition {
 
 var tickHeader = []byte(TickHeader)
 
-func (d *Definition) appendTick(b *recordbatch.Builder, dueMs int64) {
+func (d *Definition) appendTick(b *recordbatch.Builder, dueMs int64, last ...recordbatch.RecordHeader) {
 	var digits [20]byte
 	due := recordbatch.RecordHeader{Key: tickHeader, Value: strconv.AppendInt(digits[:0], dueMs, 10)}
 	headers := slices.Clip(d.Headers)
@@ -152,7 +156,7 @@ func (d *Definition) appendTick(b *recordbatch.Builder, dueMs int64) {
 		headers = append(headers, recordbatch.RecordHeader{Key: []byte(NameHeader), Value: []byte(d.Name)})
 	}
 	// The broker sets the timestamp.
-	b.Append(0, d.tickKey(), d.Value, append(headers, due)...)
+	b.Append(0, d.tickKey(), d.Value, append(append(headers, due), last...)...)
 }
 
 // identifyTick returns the name of r's schedule, and the time in its TickHeader or 0.

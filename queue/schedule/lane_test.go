@@ -234,6 +234,17 @@ func TestTokenEndsWithItsTermAndItsFence(t *testing.T) {
 	})
 }
 
+func TestLeaderWhoseClockIsBehindDoesNotStampATickEarly(t *testing.T) {
+	runWithTwo(t, func(h, second *harness) {
+		b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{})
+		b.Append(0, nil, nil)
+		w := schedule.Write{Shard: h.topic.Shard(1), DueMs: h.at(time.Second)}
+		w.Batch, _ = b.Build()
+		written, err := h.s.Write(h.ctx, w)
+		h.equal("timestamp", []any{written.TimestampMs, err, len(second.ticks())}, []any{w.DueMs, nil, 1})
+	})
+}
+
 func TestSearchWaitsForAWriteWhoseCallerHasGivenUp(t *testing.T) {
 	runWithTwo(t, func(h, second *harness) {
 		release := make(chan struct{})

@@ -167,11 +167,13 @@ func (r Remote) Topics(
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 	results := make(chan []ids.ShardID, len(byLeader))
+	var calls sync.WaitGroup
+	defer calls.Wait()
 	for to, shards := range byLeader {
-		go func() {
+		calls.Go(func() {
 			empty, _ := leader.CallBroker(ctx, r.Client, surveyMethod, to, shards)
 			results <- empty
-		}()
+		})
 	}
 	isEmpty := map[ids.TopicID]bool{}
 	for range byLeader {

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"sync"
+	"time"
 
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/errcode"
@@ -52,6 +53,7 @@ type Write struct {
 	Principal    string
 	Batch        []byte
 	PayloadBytes int
+	DueMs        int64 // the latest in the batch
 }
 
 // Written describes the first record of a Write.
@@ -187,6 +189,12 @@ func (s *Service) Write(ctx context.Context, w Write) (Written, error) {
 	stream, err := s.streamOf(w.Shard)
 	if err != nil {
 		return Written{}, err
+	}
+	// This node's clock sets the timestamp, and may be slightly behind that of the sender.
+	if earlyMs := min(w.DueMs-s.nowMs(), clockMarginMs); earlyMs > 0 {
+		if err := await.Sleep(ctx, time.Duration(earlyMs)*time.Millisecond); err != nil {
+			return Written{}, err
+		}
 	}
 	leave, err := s.fences.enter(&w, stream.Term())
 	if err != nil {

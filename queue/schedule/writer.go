@@ -193,14 +193,17 @@ func (w *writer) publish(ctx context.Context, token int64, ticks []*tick) error 
 	w.t.s.opts.Memory.Charge(int64(size))
 	defer w.t.s.opts.Memory.Release(int64(size))
 	b := recordbatch.NewBuilder(make([]byte, 0, size), recordbatch.BuilderOptions{})
+	var dueMs int64
 	for _, k := range ticks {
 		k.def.appendTick(b, k.dueMs)
+		dueMs = max(dueMs, k.dueMs)
 	}
 	var written Written
 	batch, err := b.Build()
 	if err == nil {
 		written, err = w.leader().Write(ctx, Write{
 			Shard: w.shard(), Token: token, Principal: ticks[0].def.author.Principal, Batch: batch, PayloadBytes: payloadBytes,
+			DueMs: dueMs,
 		})
 	}
 	if err != nil {

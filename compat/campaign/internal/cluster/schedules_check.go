@@ -183,7 +183,9 @@ func (c *scheduleChecker) compareLog(records []scheduleRecord) (totals scheduleT
 		r.followsPause = pauses[r.number] == resumeFence
 		delete(pauses, r.number)
 		totals.ticks++
-		totals.worstLatenessMs = max(totals.worstLatenessMs, r.writtenMs-r.dueMs)
+		if !r.followsPause { // a single tick waits for the end of its pause
+			totals.worstLatenessMs = max(totals.worstLatenessMs, r.writtenMs-r.dueMs)
+		}
 		if r.writtenMs < r.dueMs {
 			c.Failf("%v wrote a tick %d ms early: %+v", def, r.dueMs-r.writtenMs, r)
 		}

@@ -123,5 +123,5 @@ func TestScheduleCheckerReportsTotals(t *testing.T) {
 	c.observe(def, responseOf(progressReport{50, 2}))
 	c.end(c.define("t", "", timing{atMs: 10}))
 	totals := c.compareLog([]scheduleRecord{tickAt(10, 35), tickAt(40, 40), tickAt(40, 41)})
-	expect(t, totals, "1 schedules, 1 replaced or deleted, 3 ticks, 2 skipped, 1 repeats, worst lateness 25 ms")
+	expect(t, totals, "1 schedules, 1 replaced or deleted, 0 with a key of their own, 0 pauses, 3 ticks, 2 skipped, 1 repeats, worst lateness 25 ms")
 }

@@ -5990,6 +5990,7 @@ type TickWrite struct {
 	Principal     *string                `protobuf:"bytes,402,opt,name=principal" json:"principal,omitempty"`
 	Batch         []byte                 `protobuf:"bytes,403,opt,name=batch" json:"batch,omitempty"`
 	PayloadBytes  *int64                 `protobuf:"varint,404,opt,name=payload_bytes,json=payloadBytes" json:"payload_bytes,omitempty"`
+	DueMs         *int64                 `protobuf:"varint,405,opt,name=due_ms,json=dueMs" json:"due_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6055,6 +6056,13 @@ func (x *TickWrite) GetBatch() []byte {
 func (x *TickWrite) GetPayloadBytes() int64 {
 	if x != nil && x.PayloadBytes != nil {
 		return *x.PayloadBytes
+	}
+	return 0
+}
+
+func (x *TickWrite) GetDueMs() int64 {
+	if x != nil && x.DueMs != nil {
+		return *x.DueMs
 	}
 	return 0
 }
@@ -22975,13 +22983,14 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06values\x18\x90\x03 \x03(\v2\x12.felix.rpc.ShardIDR\x06values\"7\n" +
 	"\vTicksOpened\x12\x15\n" +
 	"\x05token\x18\x90\x03 \x01(\x03R\x05token\x12\x11\n" +
-	"\x03end\x18\x91\x03 \x01(\x03R\x03end\"\xa9\x01\n" +
+	"\x03end\x18\x91\x03 \x01(\x03R\x03end\"\xc1\x01\n" +
 	"\tTickWrite\x12)\n" +
 	"\x05shard\x18\x90\x03 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x15\n" +
 	"\x05token\x18\x91\x03 \x01(\x03R\x05token\x12\x1d\n" +
 	"\tprincipal\x18\x92\x03 \x01(\tR\tprincipal\x12\x15\n" +
 	"\x05batch\x18\x93\x03 \x01(\fR\x05batch\x12$\n" +
-	"\rpayload_bytes\x18\x94\x03 \x01(\x03R\fpayloadBytes\"a\n" +
+	"\rpayload_bytes\x18\x94\x03 \x01(\x03R\fpayloadBytes\x12\x16\n" +
+	"\x06due_ms\x18\x95\x03 \x01(\x03R\x05dueMs\"a\n" +
 	"\vTickWritten\x12\x17\n" +
 	"\x06offset\x18\x90\x03 \x01(\x03R\x06offset\x12\x15\n" +
 	"\x05epoch\x18\x91\x03 \x01(\x05R\x05epoch\x12\"\n" +
