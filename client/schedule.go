@@ -95,7 +95,10 @@ func (c *Client) SetSchedule(ctx context.Context, s Stream, schedule Schedule) (
 	case len(page.Schedules) != 1:
 		return ScheduleInfo{}, fmt.Errorf("%w: the response has %d schedules", ErrProtocol, len(page.Schedules))
 	case schedule.Key != "" && page.Schedules[0].Key != schedule.Key:
-		return ScheduleInfo{}, fmt.Errorf("%w: the server has set the schedule without its key: upgrade it", ErrUnsupported)
+		return ScheduleInfo{}, &Error{
+			Code: CodeUnsupported, Class: ClassFatal,
+			Message: "the server has set the schedule without its key: upgrade the server, and set the schedule again",
+		}
 	}
 	return newScheduleInfo(s, &page.Schedules[0]), nil
 }

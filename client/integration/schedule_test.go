@@ -310,3 +310,25 @@ func TestScheduleRetries(t *testing.T) {
 		})
 	}
 }
+
+func TestServerThatIgnoresTheKeyOfAScheduleIsExplained(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		f := newFakeServer(t, "n1")
+		f.withLock(func() {
+			f.onRequest = func(st *fakeStream, m wire.Message) bool {
+				_, isSet := m.(*wire.ScheduleSet)
+				if isSet {
+					st.send(&wire.SchedulePage{Schedules: make([]wire.ScheduleInfo, 1)})
+				}
+				return isSet
+			}
+		})
+		keyed := client.Schedule{Name: "n", Key: "c17", Cron: yearly}
+		_, err := f.connect().SetSchedule(testContext(t), client.Stream{Name: "s"}, keyed)
+		// felixctl prints the Message.
+		e, _ := errors.AsType[*client.Error](err)
+		if !errors.Is(err, client.ErrUnsupported) || !strings.Contains(e.Message, "without its key") {
+			t.Errorf("got %#v", e)
+		}
+	})
+}
