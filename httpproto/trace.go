@@ -16,13 +16,17 @@ const (
 	maxTraceStateBytes = 512
 )
 
-var validTraceParent = regexp.MustCompile(`^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$`)
+var (
+	traceParentForm = regexp.MustCompile(`^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$`)
+	// The standard forbids the version ff, and a trace ID or parent ID of only zeros.
+	forbiddenTraceParent = regexp.MustCompile(`^ff|-0+-`)
+)
 
 // addTraceContext copies the request's trace context to each record that has none. A proxy may have added it without
 // the sender's knowledge, so it never fails a write: it is omitted if it is invalid, or if the record has no room.
 func (c *call) addTraceContext(t *metadata.Topic, records []*newRecord) {
 	parents := c.r.Header.Values(traceParent)
-	if len(parents) != 1 || !validTraceParent.MatchString(parents[0]) {
+	if len(parents) != 1 || !traceParentForm.MatchString(parents[0]) || forbiddenTraceParent.MatchString(parents[0]) {
 		return
 	}
 	trace := []recordbatch.RecordHeader{{Key: []byte(traceParent), Value: []byte(parents[0])}}

@@ -16,6 +16,9 @@ func TestTraceContextBecomesHeadersUnlessTheRecordHasItsOwn(t *testing.T) {
 			{"/batch", `{"records":[{"partition":0,"value":"v"}]}`, parent, "", copied + "]"},
 			{"/records?partition=0&header=traceparent:own", "v", parent, "a=b", `"headers":[{"name":"traceparent","value":"own"}]`},
 			{"/records?partition=0", "v", "invalid", "a=b", `"headers":[]`},
+			{"/records?partition=0", "v", "ff" + parent[2:], "", `"headers":[]`},
+			{"/records?partition=0", "v", "00-" + strings.Repeat("0", 32) + parent[35:], "", `"headers":[]`},
+			{"/records?partition=0", "v", parent[:36] + strings.Repeat("0", 16) + "-01", "", `"headers":[]`},
 		} {
 			written := via.Expect(200, "", "POST /topics/t"+w.request, w.body, "Traceparent: "+w.parent, "Tracestate: "+w.state).Body
 			_, offset, _ := strings.Cut(written, `"offset":`)
