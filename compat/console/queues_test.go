@@ -3,6 +3,8 @@ package console
 import (
 	"strings"
 	"testing"
+
+	"github.com/chromedp/chromedp"
 )
 
 func TestDeadLettersCanBeRedrivenAndDiscarded(t *testing.T) {
@@ -121,5 +123,20 @@ func TestQueueSettingsAreChangedInAForm(t *testing.T) {
 	shared.run(t, "felixctl queue set exports writers --max-attempts 2 --visibility 1m --backoff 3s --order none; "+command)
 	if got := shared.run(t, show); got != changed || !strings.Contains(got, "90000") {
 		t.Errorf("the form set %s, and its command %s", changed, got)
+	}
+}
+
+func TestJobSearchFitsAPhone(t *testing.T) {
+	shared.run(t, `felixctl topic create invoices; felixctl produce invoices paid --key c17
+		felixctl queue poll invoices mailers >/dev/null`)
+	p := shared.admin(t)
+	p.do(chromedp.EmulateViewport(360, windowHeight))
+	defer p.do(chromedp.ResetViewport())
+	p.open("/queues/default/invoices/mailers/jobs")
+	p.fill("filter", `key = "c17"`)
+	p.click("Show")
+	p.seeRow("c17", "paid")
+	if extra := p.eval("document.documentElement.scrollWidth - document.documentElement.clientWidth"); extra != "0" {
+		t.Errorf("the page is %s pixels wider than the window", extra)
 	}
 }

@@ -33,6 +33,11 @@ func TestSupportFindsAJobWithOnlyTheQueuesPermissions(t *testing.T) {
 	b.get(search("/jobs", `error contains "large"`)).want(http.StatusOK, "cat.png").without("dog.png")
 	b.get(search("/dead-letters", `value.file = "cat.png"`)).want(http.StatusOK, "cat.png").without(`data-dialog="discard-all"`)
 	b.get(search("/dead-letters", `key = "bob"`)).want(http.StatusOK, "No matches").without("cat.png")
+	b.get(search("/dead-letters", `key = null`)).want(http.StatusOK, "Matches among 1 dead letter")
+	b.get(search("/dead-letters", `key =`)).want(http.StatusOK, "at position").without("No matches")
+	// An earlier page has shown the match.
+	lastPage := search("/jobs", `value contains "dog"`) + "&cursor=0:2&searching=1"
+	b.get(lastPage).want(http.StatusOK, "The search is complete").without("No such jobs")
 	b.get(search("/jobs", `key = <b>`)).want(http.StatusOK, "at position 7").without("<b>")
 
 	signInByLink(t, node).get("/streams/default/images/records/0/1").want(http.StatusOK, queue+"/jobs?job=0:1")
