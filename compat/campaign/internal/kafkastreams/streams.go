@@ -71,7 +71,8 @@ var modes = map[string]streams.Mode{
 
 // Run injects o.Rounds faults into the application of o.Kind and its server. An interrupted run cannot be resumed.
 func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
-	s := &runner{o: o, mode: modes[o.Kind], dir: filepath.Join(o.Out, fmt.Sprintf("%s-%d", o.Kind, o.Seed))}
+	kind, _, _ := strings.Cut(o.Kind, "+") // the rest only changes the seed
+	s := &runner{o: o, mode: modes[kind], dir: filepath.Join(o.Out, fmt.Sprintf("%s-%d", kind, o.Seed))}
 	s.protocol = cmp.Or(o.Protocol, protocols[o.Seed%uint64(len(protocols))])
 	if !slices.Contains(protocols, s.protocol) {
 		return campaign.Result{}, fmt.Errorf("-protocol must be one of %q", protocols)
