@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -32,47 +33,69 @@ const (
 
 // streamsGroups measures how soon a Kafka Streams application with group.protocol=streams processes records again.
 func (b *bench) streamsGroups(ctx context.Context) {
-	compare := func(name, workload string, run func(context.Context, *streamsApp) (report.Figures, error),
-		columns ...string,
-	) {
-		s := b.newScenario("streams", name, workload+" One node, Kafka Streams 4.4, four stateful tasks without "+
-			"standbys. Each time includes the start of the JVM, if there is one.", columns...)
-		b.compare(ctx, s, comparison{
-			variants: []variant{kafkaVariant, felixVariant}, noProfile: true,
-			setUp: b.coldTrials(func(ctx context.Context, v variant) (report.Figures, error) {
-				app, err := b.newStreamsApp(ctx, v)
-				if err != nil {
-					return nil, err
-				}
-				return run(ctx, app)
-			}),
-		})
-		for _, column := range columns {
-			if s != nil {
-				s.Compare("felix", "kafka", report.Lower(column[:len(column)-len(" s")], column))
-			}
-		}
+	production := felixVariant
+	production.Env = []string{"FELIX_KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS=3000"}
+	development := felixVariant.named("felix, no initial delay")
+	s := b.compareStreams(ctx, "first-start", "Time until all tasks run on the first instance. Both servers delay "+
+		"the first assignment by 3 s, except Felix in development mode.",
+		[]variant{kafkaVariant, production, development}, measureStreamsStart, "first start s")
+	if s != nil {
+		s.Compare(development.name, "kafka", report.Lower("first start without the delay", "first start s"))
 	}
-	compare("recovery", "Time until all tasks run on the intended instances, after the first instance starts, and "+
-		"after a second one starts, gets SIGTERM or gets SIGKILL.", measureStreamsRecovery,
-		"first start s", "new instance s", "clean stop s", "kill s")
+
+	both := []variant{kafkaVariant, felixVariant}
+	b.compareStreams(ctx, "recovery", "Time until all tasks run on the intended instances, after a second one "+
+		"starts, gets SIGTERM or gets SIGKILL.", both, measureStreamsRecovery,
+		"new instance s", "clean stop s", "kill s")
 
 	megabytes := pick(b, 20, 1000)
-	compare("restart-1GB", "One of two instances with 1 GB of state each gets SIGTERM or SIGKILL, and starts again "+
-		"on the same directory as soon as it has exited. Time until all tasks run, and until each instance runs two.",
+	b.compareStreams(ctx, "restart-1GB", "One of two instances with 1 GB of state each gets SIGTERM or SIGKILL, and "+
+		"starts again on the same directory as soon as it has exited. Time until all tasks run, and until each "+
+		"instance runs two.", both,
 		func(ctx context.Context, app *streamsApp) (report.Figures, error) {
 			return measureStreamsRestart(ctx, app, megabytes)
 		}, "clean restart s", "clean restart, balanced s", "kill and restart s", "kill and restart, balanced s")
 }
 
+// compareStreams runs a scenario in which each trial has a new server and application.
+func (b *bench) compareStreams(
+	ctx context.Context, name, workload string, variants []variant,
+	run func(context.Context, *streamsApp) (report.Figures, error), columns ...string,
+) *report.Scenario {
+	s := b.newScenario("streams", name, workload+" One node, Kafka Streams 4.4, four stateful tasks without "+
+		"standbys. Each time includes the start of the JVM, if there is one.", columns...)
+	if s == nil {
+		return nil
+	}
+	b.compare(ctx, s, comparison{
+		variants: variants, noProfile: true,
+		setUp: b.coldTrials(func(ctx context.Context, v variant) (report.Figures, error) {
+			app, err := b.newStreamsApp(ctx, v)
+			if err != nil {
+				return nil, err
+			}
+			return run(ctx, app)
+		}),
+	})
+	for _, column := range columns {
+		s.Compare("felix", "kafka", report.Lower(strings.TrimSuffix(column, " s"), column))
+	}
+	return s
+}
+
+func measureStreamsStart(ctx context.Context, app *streamsApp) (report.Figures, error) {
+	running, _, err := app.measure(ctx, func() error { return app.start(0) }, 0)
+	return report.Figures{"first start s": running.Seconds()}, err
+}
+
 func measureStreamsRecovery(ctx context.Context, app *streamsApp) (report.Figures, error) {
 	f := report.Figures{}
 	for _, step := range []struct {
-		column string
+		column string // empty for a step that only prepares the next
 		event  func() error
 		tasks  int // of the second instance afterwards
 	}{
-		{"first start s", func() error { return app.start(0) }, 0},
+		{"", func() error { return app.start(0) }, 0},
 		{"new instance s", func() error { return app.start(1) }, streamsTasks / 2},
 		{"clean stop s", func() error { return app.stop(1) }, 0},
 		{"", func() error { return app.start(1) }, streamsTasks / 2},

@@ -74,6 +74,7 @@ var otherHeadlines = []headline{
 	{"Lateness of 1,000 ticks per second, on three nodes", "schedules/lateness/nodes-3", ""},
 	{"An idle node with 100,000 schedules", "schedules/waiting", ""},
 	{"Setting schedules over HTTP", "schedules/set", ""},
+	{"First start of a Kafka Streams application", "streams/first-start", "kafka"},
 	{"Recovery of a Kafka Streams application", "streams/recovery", "kafka"},
 	{"Restart of a Kafka Streams instance with 1 GB of state", "streams/restart-1GB", "kafka"},
 	{"Start-up with no data", "startup/empty", "kafka"},
