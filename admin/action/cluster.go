@@ -5,7 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/broker/route/leader"
 	"github.com/felixlog/felix/internal/await"
@@ -21,23 +20,23 @@ const (
 )
 
 var (
-	inspectMethod = rpc.NewMethod[api.ShardQuery, api.ShardState]("Actions.Inspect", rpc.Control)
-	applyMethod   = rpc.NewMethod[api.ShardChange, rpc.Empty]("Actions.Apply", rpc.Control)
+	inspectMethod = rpc.NewMethod[ShardQuery, ShardState]("Actions.Inspect", rpc.Control)
+	applyMethod   = rpc.NewMethod[ShardChange, rpc.Empty]("Actions.Apply", rpc.Control)
 
 	errNotServed = errcode.New(errcode.NotReady, "its leader is starting or stopping")
 	errNoAnswer  = errcode.New(errcode.NoLeader, "its leader did not respond: see felixctl cluster status")
 )
 
-// Cluster implements api.Shards.
+// Cluster implements Shards.
 type Cluster struct{ leader.Client }
 
-// Inspect implements api.Shards.
-func (c Cluster) Inspect(ctx context.Context, q api.ShardQuery) (api.ShardState, error) {
+// Inspect implements Shards.
+func (c Cluster) Inspect(ctx context.Context, q ShardQuery) (ShardState, error) {
 	return call(ctx, c, inspectMethod, q.Shard, q)
 }
 
-// Apply implements api.Shards.
-func (c Cluster) Apply(ctx context.Context, change api.ShardChange) error {
+// Apply implements Shards.
+func (c Cluster) Apply(ctx context.Context, change ShardChange) error {
 	_, err := call(ctx, c, applyMethod, change.Shard, change)
 	return err
 }

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
@@ -51,7 +50,7 @@ func (h handler) shard(id ids.ShardID) (*broker.Shard, error) {
 	return h.Broker.Shard(t, id.Partition)
 }
 
-func (h handler) inspect(ctx context.Context, _ ids.NodeID, q api.ShardQuery) (s api.ShardState, _ error) {
+func (h handler) inspect(ctx context.Context, _ ids.NodeID, q ShardQuery) (s ShardState, _ error) {
 	shard, err := h.shard(q.Shard)
 	if err != nil {
 		return s, err
@@ -74,11 +73,11 @@ func (h handler) inspect(ctx context.Context, _ ids.NodeID, q api.ShardQuery) (s
 	if q.Queue == "" {
 		s.Records = h.countRecords(countCtx, shard, s.Start, s.Offset, q.CountBytes)
 		for _, name := range slices.Sorted(maps.Keys(tallies)) {
-			state := api.QueueState{Group: name, Tally: tallies[name]}
+			state := QueueState{Group: name, Tally: tallies[name]}
 			state.Delayed = queuetypes.Unknown // the records from its cursor on were not read
 			s.Queues = append(s.Queues, state)
 		}
-		hasQueue := slices.ContainsFunc(s.Queues, func(q api.QueueState) bool { return !q.Retired })
+		hasQueue := slices.ContainsFunc(s.Queues, func(q QueueState) bool { return !q.Retired })
 		if s.AllSearched = hasQueue; !hasQueue && q.CountBytes == 0 && q.CountTime > 0 {
 			s.Delayed, s.AllSearched = h.countDelayed(countCtx, shard, s.Start, s.Offset)
 		}
@@ -97,7 +96,7 @@ func (h handler) inspect(ctx context.Context, _ ids.NodeID, q api.ShardQuery) (s
 		delayed = queuetypes.Unknown
 	}
 	t.Delayed = queuetypes.AddJobs(t.Delayed, delayed)
-	s.Queues = []api.QueueState{{Group: q.Queue, Tally: t}}
+	s.Queues = []QueueState{{Group: q.Queue, Tally: t}}
 	return s, nil
 }
 
@@ -123,7 +122,7 @@ func (h handler) countSchedules(ctx context.Context, shard *broker.Shard) (int64
 
 // resolve returns the offset of a query's position, which may be outside the range in s.
 func (h handler) resolve(
-	ctx context.Context, shard *broker.Shard, q *api.ShardQuery, s *api.ShardState,
+	ctx context.Context, shard *broker.Shard, q *ShardQuery, s *ShardState,
 ) (ids.Offset, error) {
 	switch value := q.Position.Value; q.Position.Kind {
 	case apitypes.PositionEarliest:
@@ -147,12 +146,12 @@ func (h handler) resolve(
 	}
 }
 
-func (h handler) apply(ctx context.Context, _ ids.NodeID, c api.ShardChange) (none rpc.Empty, _ error) {
+func (h handler) apply(ctx context.Context, _ ids.NodeID, c ShardChange) (none rpc.Empty, _ error) {
 	shard, err := h.shard(c.Shard)
 	if err != nil {
 		return none, err
 	}
-	if c.Kind == api.ShardTrim {
+	if c.Kind == ShardTrim {
 		_, err = shard.DeleteRecords(ctx, c.Offset)
 		return none, err
 	}
@@ -162,9 +161,9 @@ func (h handler) apply(ctx context.Context, _ ids.NodeID, c api.ShardChange) (no
 		return none, err
 	}
 	switch c.Kind {
-	case api.QueueSeek:
+	case QueueSeek:
 		_, _, err = q.Seek(ctx, c.Offset, false)
-	case api.QueueRetire:
+	case QueueRetire:
 		_, err = q.Retire(ctx)
 	default:
 		err = errUnknownKind

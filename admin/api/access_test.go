@@ -76,6 +76,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 						rt.auth == authTenantOrOperator && perm == permOperator ||
 						strings.HasPrefix(perm, "rbac.view:") &&
 							strings.HasPrefix(e.perm, "rbac.view:") ||
+						rt.operationID() == "listQueueGroups" && strings.HasSuffix(perm, ":stream:acme/ns/s") ||
 						rt.operationID() == "listNamespaces" && strings.HasPrefix(perm, "ns.manage:") ||
 						(rt.operationID() == "listStreams" || rt.operationID() == "listCaches") &&
 							strings.HasPrefix(perm, strings.TrimRight(e.perm, "sc"))

@@ -1,87 +1,82 @@
 package api
 
 import (
+	"cmp"
 	"context"
-	"fmt"
 	"net/http"
-	"strings"
+	"slices"
 
+	"github.com/felixlog/felix/admin/action"
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
-
-// A destructive action first works out its effect, which is all that a dry run does. The result includes a request that
-// pins down that effect. See "Destructive actions" in docs/reference/control-api.md.
-
-// maxListed limits the partitions or topics that a summary names.
-const maxListed = 10
 
 func actionRoutes() []route {
 	const tenant = "/v1/tenants/{tenant}"
 	const stream = tenant + "/namespaces/{namespace}/streams/{stream}"
 	const deletePerm = "stream.manage on the stream, or Delete on its topic"
 	routes := []route{
-		{
-			path: stream + "/trim", perm: deletePerm,
-			summary: "Delete the oldest records of a stream", handle: trimStream,
-			request: apitypes.TrimRequest{}, responses: map[int]any{http.StatusOK: apitypes.Trim{}},
-		},
-		{
-			path: stream + "/delete", perm: deletePerm,
-			summary: "Delete a stream, unless that loses more than the caller accepts", handle: deleteTopic,
-			request: apitypes.TopicDeletionRequest{}, responses: map[int]any{http.StatusOK: apitypes.TopicDeletion{}},
-		},
-		{
-			path: stream + "/change", perm: "stream.manage on the stream; for configs, AlterConfigs on its topic suffices",
-			summary: "Change a stream, unless that endangers more jobs than the caller accepts", handle: changeTopic,
-			request: apitypes.TopicChangeRequest{}, responses: map[int]any{http.StatusOK: apitypes.TopicChange{}},
-		},
-		{
-			path: stream + "/seek-queue", perm: "group.manage on the queue",
-			summary: "Move or create a queue", handle: seekQueue,
-			request: apitypes.SeekRequest{}, responses: map[int]any{http.StatusOK: apitypes.Seek{}},
-		},
-		{
-			path: stream + "/delete-queue", perm: "group.manage on the queue",
-			summary: "Delete a queue and its dead letters", handle: deleteQueue,
-			request: apitypes.QueueDeletionRequest{}, responses: map[int]any{http.StatusOK: apitypes.QueueDeletion{}},
-		},
-		{
-			path: tenant + "/reset-group", perm: "Read on the Kafka group and on its topics",
-			summary: "Set the committed offsets of a Kafka group", handle: resetGroup,
-			request: apitypes.ResetRequest{}, responses: map[int]any{http.StatusOK: apitypes.Reset{}},
-		},
-		{
-			path: tenant + "/delete-group", perm: "Delete on the Kafka group; for a share group, also Read on its topics",
-			summary: "Delete a Kafka group with its offsets or queues", handle: deleteGroup,
-			request: apitypes.GroupRequest{}, responses: map[int]any{http.StatusOK: apitypes.GroupDeletion{}},
-		},
+		act(stream+"/trim", trimStream, "Delete the oldest records of a stream", deletePerm),
+		act(stream+"/delete", deleteTopic, "Delete a stream, unless that loses more than the caller accepts", deletePerm),
+		act(stream+"/change", changeTopic, "Change a stream, unless that endangers more jobs than the caller accepts",
+			"stream.manage on the stream; for configs, AlterConfigs on its topic suffices"),
+		act(stream+"/seek-queue", seekQueue, "Move or create a queue", "group.manage on the queue"),
+		act(stream+"/delete-queue", deleteQueue, "Delete a queue and its dead letters", "group.manage on the queue"),
+		act(tenant+"/reset-group", resetGroup, "Set the committed offsets of a Kafka group",
+			"Read on the Kafka group and on its topics"),
+		act(tenant+"/delete-group", deleteGroup, "Delete a Kafka group with its offsets or queues",
+			"Delete on the Kafka group; for a share group, also Read on its topics"),
 	}
-	for i := range routes {
-		routes[i].auth, routes[i].extraErrors = authPathTenant, []int{http.StatusNotFound, http.StatusConflict}
-	}
-	routes = append(routes, route{
-		path: "/v1/topic-defaults/change", auth: authAnyTenant, perm: "node.manage on cluster:*",
-		summary: "Change the cluster-wide defaults of topic configs", handle: changeTopicDefaults,
-		request: apitypes.DefaultsChangeRequest{}, responses: map[int]any{http.StatusOK: apitypes.DefaultsChange{}},
-		extraErrors: []int{http.StatusConflict},
-	})
-	for i := range routes {
-		routes[i].method = http.MethodPost
-		routes[i].query = []parameter{{name: "dry_run", description: "Only show the effect.", schema: boolSchema}}
-	}
-	return routes
+	defaults := act("/v1/topic-defaults/change", changeTopicDefaults,
+		"Change the cluster-wide defaults of topic configs", "node.manage on cluster:*")
+	defaults.auth, defaults.extraErrors = authAnyTenant, []int{http.StatusConflict}
+	return append(routes, defaults)
 }
 
-// readAction decodes the request of an action, and starts its result.
-func (c *call) readAction(req any, e *apitypes.Effect) (err error) {
-	if e.DryRun, err = c.boolQuery("dry_run"); err != nil {
-		return err
+// act returns the route of an action. run authorizes the request, and passes it to the planner.
+func act[Request, Result any](path string, run func(*call, *Request) (Result, error), summary, perm string) route {
+	return route{
+		method: http.MethodPost, path: path, auth: authPathTenant, perm: perm, summary: summary, named: run,
+		query:   []parameter{{name: "dry_run", description: "Only show the effect.", schema: boolSchema}},
+		request: *new(Request), responses: map[int]any{http.StatusOK: *new(Result)},
+		extraErrors: []int{http.StatusNotFound, http.StatusConflict},
+		handle: func(c *call) (_ response, err error) {
+			var req Request
+			if c.previews, err = c.boolQuery("dry_run"); err != nil {
+				return response{}, err
+			}
+			if err := c.readBody(&req); err != nil {
+				return response{}, err
+			}
+			out, err := run(c, &req)
+			return ok(out), err
+		},
 	}
-	c.previews = e.DryRun
-	return c.readBody(req)
+}
+
+func (c *call) planner() *action.Planner {
+	opts := &c.server.opts
+	p := &action.Planner{
+		Context: c.ctx, Image: c.image, Identity: c.identity, DryRun: c.previews, Now: opts.Now, Shards: opts.Shards,
+		Forbid: func(missing auth.Action, object string) error {
+			return &action.Error{Status: http.StatusForbidden, Code: codeForbidden, Message: c.forbid(missing, object).Error()}
+		},
+		WriteContext: func() (context.Context, context.CancelFunc) {
+			return context.WithTimeout(c.request.Context(), opts.WriteTimeout)
+		},
+		Propose: func(cmd metadata.Command) error {
+			res, err := c.propose(cmd)
+			return cmp.Or(err, firstError(res))
+		},
+	}
+	if opts.Kafka != nil {
+		token, _ := bearerToken(c.request.Header) // the caller has authenticated with it
+		p.Kafka = func() (*kafka.Client, error) { return opts.Kafka(token, c.actor().Address) }
+	}
+	return p
 }
 
 // actionTopic returns the stream in the path, if the caller may perform the Kafka operation op on it, and if it is the
@@ -93,76 +88,112 @@ func (c *call) actionTopic(op auth.Action, seenID string) (*metadata.Topic, erro
 			return nil, err
 		}
 	}
-	return c.seenTopic(namespace, name, seenID)
+	return c.planner().SeenTopic(namespace, name, seenID)
 }
 
-// seenTopic returns a stream of the caller's tenant, unless its ID differs from seenID. An empty seenID matches any.
-func (c *call) seenTopic(namespace, name, seenID string) (*metadata.Topic, error) {
-	t := c.image.Topic(c.params["tenant"], namespace, name)
-	if !isUserStream(t) {
-		return nil, streamNotFound(namespace, name)
+func trimStream(c *call, req *apitypes.TrimRequest) (out apitypes.Trim, _ error) {
+	t, err := c.actionTopic(auth.KafkaDelete, req.TopicID)
+	if err != nil {
+		return out, err
 	}
-	if seenID == "" {
-		return t, nil
+	return c.planner().Trim(t, req)
+}
+
+func deleteTopic(c *call, req *apitypes.TopicDeletionRequest) (out apitypes.TopicDeletion, _ error) {
+	t, err := c.actionTopic(auth.KafkaDelete, req.TopicID)
+	if err != nil {
+		return out, err
 	}
-	id, err := ids.ParseTopicID(seenID)
+	return c.planner().DeleteTopic(t, req)
+}
+
+func changeTopic(c *call, req *apitypes.TopicChangeRequest) (out apitypes.TopicChange, _ error) {
+	if req.Settings != nil { // Kafka's AlterConfigs does not cover all of them
+		if err := c.authorizeStream(auth.KafkaAlterConfigs, c.params["namespace"], c.params["stream"]); err != nil {
+			return out, err
+		}
+	}
+	t, err := c.actionTopic(auth.KafkaAlterConfigs, req.TopicID)
+	if err != nil {
+		return out, err
+	}
+	var cmd metadata.Command
 	switch {
-	case err != nil:
-		return nil, badRequest("topic_id must be a UUID, as a dry run returns it")
-	case id != t.ID:
-		return nil, changed("%s was deleted and created again since the preview", t.FullName())
+	case (req.Configs == nil) == (req.Settings == nil):
+		err = badRequest("exactly one of configs and settings is required")
+	case req.Configs != nil:
+		cmd, err = c.configsCommand(t, req.Configs)
+	default:
+		cmd, err = updateCommand(metadata.TopicRef{ID: t.ID, Tenant: t.Tenant}, (*apitypes.StreamPatch)(req.Settings))
 	}
-	return t, nil
-}
-
-func changed(format string, args ...any) error {
-	return newError(http.StatusConflict, apitypes.CodeChanged, "%s; nothing was changed", fmt.Sprintf(format, args...))
-}
-
-// exceeds reports whether a number of jobs may be more than the caller accepts.
-func exceeds(jobs, accepted int64) bool {
-	return accepted != apitypes.AnyJobs && (jobs == apitypes.AnyJobs || jobs > accepted)
-}
-
-// permit rejects an action with the effect e, unless the caller accepts its jobs and has forced it if it is in use.
-func permit(e *apitypes.Effect, acceptedJobs int64, force bool) error {
-	switch {
-	case e.InUse != "" && !force:
-		return newError(http.StatusConflict, apitypes.CodeInUse, "%s", e.InUse)
-	case exceeds(e.UnfinishedJobs, acceptedJobs):
-		return unconfirmed(e)
+	if err != nil {
+		return out, err
 	}
-	return nil
+	return c.planner().ChangeTopic(t, cmd, req)
 }
 
-func unconfirmed(e *apitypes.Effect) error {
-	return changed("the request would now %s, which is more than was confirmed: preview it again", e.Summary)
-}
-
-// anyIfSome returns the jobs to accept for an action on all jobs, whose number keeps changing while producers run.
-func anyIfSome(jobs int64) int64 {
-	if jobs == 0 {
-		return 0
+func changeTopicDefaults(c *call, req *apitypes.DefaultsChangeRequest) (out apitypes.DefaultsChange, _ error) {
+	if err := c.authorizeCluster(auth.NodeManage); err != nil {
+		return out, err
 	}
-	return apitypes.AnyJobs
-}
-
-// limitFor returns the number of records or dead letters that a deletion accepts after a preview has shown n. It leaves
-// room for those that arrive during the question, or a topic that is in use could never be deleted.
-func limitFor(n int64) *int64 { return new(2 * n) }
-
-// overLimit reports whether n, which is negative if it is unknown, may exceed an optional limit.
-func overLimit(n int64, limit *int64) bool { return limit != nil && (n < 0 || n > *limit) }
-
-// listSome joins the first maxListed items, and counts the others.
-func listSome(items []string) string {
-	if len(items) <= maxListed {
-		return strings.Join(items, ", ")
+	changes, err := configChanges(&req.Configs, func(name string) bool {
+		def, _ := kafkaconfig.TopicConfigBySynonym(name)
+		return def != nil
+	})
+	if err != nil {
+		return out, err
 	}
-	return fmt.Sprintf("%s and %d more", strings.Join(items[:maxListed], ", "), len(items)-maxListed)
+	topics := slices.Collect(filter(topicsAfter(c.image, "", "", ""), isUserStream))
+	return c.planner().ChangeDefaults(topics, metadata.SetTopicDefaults{Changes: changes}, req)
 }
 
-// writeContext limits the change that follows a preview, which may have used up most of c.ctx.
-func (c *call) writeContext() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(c.request.Context(), c.server.opts.WriteTimeout)
+// maxQueueNameBytes is queue.MaxGroupNameBytes.
+const maxQueueNameBytes = 255
+
+// actionQueue returns the queue that req names, if the caller may change it.
+func (c *call) actionQueue(req *apitypes.QueueRequest) (q action.Queue, _ error) {
+	if req.Group == "" || len(req.Group) > maxQueueNameBytes {
+		return q, badRequest("group must have 1 to %d bytes", maxQueueNameBytes)
+	}
+	if err := c.authorizeQueue(auth.PreviewQueueChange, req.Group); err != nil {
+		return q, err
+	}
+	return c.planner().Queue(c.params["namespace"], c.params["stream"], req)
+}
+
+func seekQueue(c *call, req *apitypes.SeekRequest) (out apitypes.Seek, _ error) {
+	q, err := c.actionQueue(&req.QueueRequest)
+	if err != nil {
+		return out, err
+	}
+	return q.Seek(req)
+}
+
+func deleteQueue(c *call, req *apitypes.QueueDeletionRequest) (out apitypes.QueueDeletion, _ error) {
+	q, err := c.actionQueue(&req.QueueRequest)
+	if err != nil {
+		return out, err
+	}
+	return q.Delete(req)
+}
+
+func (c *call) authorizeKafkaGroup(op auth.Action, group string) error {
+	if c.identity.Grants.AllowedKafka(op, auth.KafkaGroupObject, group) {
+		return required("group", group)
+	}
+	return c.forbid(op, "kafka-group:"+c.params["tenant"]+"/"+truncate(group))
+}
+
+func resetGroup(c *call, req *apitypes.ResetRequest) (out apitypes.Reset, _ error) {
+	if err := c.authorizeKafkaGroup(auth.KafkaRead, req.Group); err != nil {
+		return out, err
+	}
+	return c.planner().ResetGroup(req)
+}
+
+func deleteGroup(c *call, req *apitypes.GroupRequest) (out apitypes.GroupDeletion, _ error) {
+	if err := c.authorizeKafkaGroup(auth.KafkaDelete, req.Group); err != nil {
+		return out, err
+	}
+	return c.planner().DeleteGroup(req)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/felixlog/felix/admin/action"
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/auth"
@@ -26,17 +27,17 @@ import (
 // fakeShards has the offsets 2 to 9 in every shard, and the queues that a test gives it.
 type fakeShards struct {
 	mu      sync.Mutex
-	queues  map[int32][]QueueState
+	queues  map[int32][]action.QueueState
 	down    map[int32]bool
 	failing bool // changes fail
-	applied map[int32]ShardChange
+	applied map[int32]action.ShardChange
 }
 
-func (f *fakeShards) Inspect(_ context.Context, q ShardQuery) (ShardState, error) {
+func (f *fakeShards) Inspect(_ context.Context, q action.ShardQuery) (action.ShardState, error) {
 	if f.down[q.Shard.Partition] {
-		return ShardState{}, errcode.New(errcode.NoLeader, "no leader")
+		return action.ShardState{}, errcode.New(errcode.NoLeader, "no leader")
 	}
-	s := ShardState{Start: 2, End: 10, Requested: ids.Offset(q.Position.Value), Queues: f.queues[q.Shard.Partition]}
+	s := action.ShardState{Start: 2, End: 10, Requested: ids.Offset(q.Position.Value), Queues: f.queues[q.Shard.Partition]}
 	if q.Position.Kind == apitypes.PositionLatest {
 		s.Requested = s.End
 	}
@@ -45,7 +46,7 @@ func (f *fakeShards) Inspect(_ context.Context, q ShardQuery) (ShardState, error
 	return s, nil
 }
 
-func (f *fakeShards) Apply(_ context.Context, change ShardChange) error {
+func (f *fakeShards) Apply(_ context.Context, change action.ShardChange) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.failing {
@@ -65,7 +66,7 @@ type actionFixture struct {
 }
 
 func newActionFixture(t *testing.T, change ...func(*Options)) actionFixture {
-	shards := &fakeShards{queues: map[int32][]QueueState{}, down: map[int32]bool{}, applied: map[int32]ShardChange{}}
+	shards := &fakeShards{queues: map[int32][]action.QueueState{}, down: map[int32]bool{}, applied: map[int32]action.ShardChange{}}
 	r := actionFixture{fixture: newFixture(t, append(change, func(o *Options) { o.Shards = shards })...), shards: shards}
 	r.admin = r.adminToken(acme)
 	r.create()
@@ -76,9 +77,9 @@ func (r actionFixture) create() {
 	r.expect(http.StatusCreated, http.MethodPost, "/v1/tenants/acme/namespaces/ns/topics", r.admin, `{"stream":"s","shards":2}`)
 }
 
-func (r actionFixture) setQueue(partition int32, q QueueState) {
+func (r actionFixture) setQueue(partition int32, q action.QueueState) {
 	q.Group = "g"
-	r.shards.queues[partition] = []QueueState{q}
+	r.shards.queues[partition] = []action.QueueState{q}
 }
 
 // preview checks that the summary of a dry run ends with want, and returns the request that confirms it.
@@ -102,7 +103,7 @@ func (r actionFixture) rejects(status int, path, token, body, want string) {
 }
 
 // wantApplied checks the kind and the offset of each shard's change, and forgets the changes.
-func (r actionFixture) wantApplied(kind ShardChangeKind, want map[int32]ids.Offset) {
+func (r actionFixture) wantApplied(kind action.ShardChangeKind, want map[int32]ids.Offset) {
 	r.t.Helper()
 	got := map[int32]ids.Offset{}
 	for p, change := range r.shards.applied {
@@ -117,13 +118,13 @@ func (r actionFixture) wantApplied(kind ShardChangeKind, want map[int32]ids.Offs
 }
 
 func TestActionsRejectARecreatedTopic(t *testing.T) {
-	for action, body := range map[string]string{
+	for name, body := range map[string]string{
 		"trim": `{"position":{"kind":"latest"}}`, "delete": `{}`, "change": `{"configs":{"set":{"retention.ms":"1"}}}`,
 		"seek-queue": `{"group":"g","position":{"kind":"latest"}}`, "delete-queue": `{"group":"g","force":true}`,
 	} {
-		t.Run(action, func(t *testing.T) {
-			r, path := newActionFixture(t), actionStream+"/"+action
-			r.setQueue(0, QueueState{})
+		t.Run(name, func(t *testing.T) {
+			r, path := newActionFixture(t), actionStream+"/"+name
+			r.setQueue(0, action.QueueState{})
 			confirmed := r.preview(path, r.admin, body, "ns.s")
 			r.expect(http.StatusNoContent, http.MethodDelete, actionStream, r.admin, "")
 			r.create()
@@ -137,20 +138,20 @@ func TestActionsRejectARecreatedTopic(t *testing.T) {
 func TestTrimDeletesNoMoreThanWasConfirmed(t *testing.T) {
 	r, path := newActionFixture(t), actionStream+"/trim"
 	const body = `{"position":{"kind":"offset","value":5},"offsets":{"1":1}}`
-	r.setQueue(0, QueueState{Unfinished: 2, DeadLetters: 1})
+	r.setQueue(0, action.QueueState{Unfinished: 2, DeadLetters: 1})
 	confirmed := r.preview(path, r.admin, body, "permanently delete 3 records from ns.s (offsets 2 to 4 of partition 0), "+
 		"including up to 2 unfinished jobs and 1 dead letter$")
 	r.rejects(http.StatusConflict, path, r.admin, body, "more than was confirmed")
-	r.setQueue(0, QueueState{Unfinished: 3})
+	r.setQueue(0, action.QueueState{Unfinished: 3})
 	r.rejects(http.StatusConflict, path, r.admin, confirmed, "up to 3 unfinished jobs")
-	r.setQueue(0, QueueState{Unfinished: 2})
+	r.setQueue(0, action.QueueState{Unfinished: 2})
 	r.shards.down[1] = true
 	r.rejects(http.StatusServiceUnavailable, path, r.admin, body, "partition 1 of ns.s is unavailable")
 	r.shards.failing = true
 	r.rejects(http.StatusServiceUnavailable, path, r.admin, confirmed, "complete on 0 of 1")
 	r.shards.failing = false
 	r.expect(http.StatusOK, http.MethodPost, path, r.admin, confirmed)
-	r.wantApplied(ShardTrim, map[int32]ids.Offset{0: 5})
+	r.wantApplied(action.ShardTrim, map[int32]ids.Offset{0: 5})
 }
 
 func TestTrimRejectsInvalidPositions(t *testing.T) {
@@ -173,19 +174,19 @@ func TestTrimRejectsInvalidPositions(t *testing.T) {
 	r.rejects(http.StatusConflict, path, r.admin, `{"offsets":{"0":10}}`, "compacted")
 	r.expect(http.StatusOK, http.MethodPatch, actionStream+"/configs", r.admin, `{"set":{"cleanup.policy":"compact,delete"}}`)
 	r.expect(http.StatusOK, http.MethodPost, path, r.admin, `{"offsets":{"0":10}}`)
-	r.wantApplied(ShardTrim, map[int32]ids.Offset{0: 10})
+	r.wantApplied(action.ShardTrim, map[int32]ids.Offset{0: 10})
 }
 
 func TestPreviewHidesTheDepthOfAQueueThatTheCallerMayNotView(t *testing.T) {
 	r, path := newActionFixture(t), actionStream+"/delete"
 	byACL := r.token(acme, "kafka.delete:kafka-topic:acme/ns.s")
-	r.setQueue(0, QueueState{DeadLetters: 4})
+	r.setQueue(0, action.QueueState{DeadLetters: 4})
 	r.preview(path, byACL, `{}`, "(16 records)$")
-	r.setQueue(1, QueueState{Unfinished: 7})
+	r.setQueue(1, action.QueueState{Unfinished: 7})
 	r.preview(path, byACL, `{}`, "including an unknown number of unfinished jobs$")
 	r.preview(path, r.admin, `{}`, "including up to 7 unfinished jobs and 4 dead letters$")
 	r.preview(path, r.token(acme, "kafka.delete:kafka-topic:acme/ns.s", "node.manage:cluster:*"), `{}`, "an unknown number")
-	r.setQueue(0, QueueState{Unfinished: 1})
+	r.setQueue(0, action.QueueState{Unfinished: 1})
 	r.preview(path, byACL, `{}`, "including an unknown number of unfinished jobs$")
 	consumer := r.token(acme, "group.consume:stream:acme/ns/s")
 	r.rejects(http.StatusForbidden, actionStream+"/delete-queue", consumer, `{"group":"g"}`, "group.manage")
@@ -230,14 +231,14 @@ func TestChangeIsGuardedIfItEndangersJobs(t *testing.T) {
 	} {
 		r, path := newActionFixture(t), actionStream+"/change"
 		r.expect(http.StatusOK, http.MethodPatch, actionStream+"/configs", r.admin, `{"set":{`+c.before+`}}`)
-		r.setQueue(1, QueueState{Unfinished: 3})
+		r.setQueue(1, action.QueueState{Unfinished: 3})
 		body, want := `{"configs":{"set":{`+c.change+`}}}`, "change ns.s$"
 		if c.endangers {
 			want = "may permanently delete up to 3 unfinished jobs of ns.s"
 			r.rejects(http.StatusConflict, path, r.admin, body, want)
 		}
 		confirmed := r.preview(path, r.admin, body, want)
-		r.setQueue(1, QueueState{Unfinished: 4}) // producers keep running
+		r.setQueue(1, action.QueueState{Unfinished: 4}) // producers keep running
 		r.expect(http.StatusOK, http.MethodPost, path, r.admin, confirmed)
 		if name, _, _ := strings.Cut(c.change, ","); !strings.Contains(r.do(http.MethodGet, actionStream+"/configs", r.admin, "").text, name) {
 			t.Errorf("%s was not applied", c.change)
@@ -261,7 +262,7 @@ func TestPreviewDoesNotRevealAHiddenRetention(t *testing.T) {
 	r, path := newActionFixture(t), actionStream+"/change"
 	const longer = `{"configs":{"set":{"retention.ms":"2000"}}}`
 	r.expect(http.StatusOK, http.MethodPatch, actionStream+"/configs", r.admin, `{"set":{"retention.ms":"1000"}}`)
-	r.setQueue(0, QueueState{Unfinished: 3})
+	r.setQueue(0, action.QueueState{Unfinished: 3})
 	r.preview(path, r.admin, longer, "change ns.s$")
 	r.putPolicy(auth.AllUsers, "deny kafka.describe_configs", "kafka-topic:acme/ns.s")
 	r.preview(path, r.admin, longer, "3 unfinished jobs")
@@ -271,7 +272,7 @@ func TestPreviewDoesNotRevealAHiddenRetention(t *testing.T) {
 func TestChangeOfDefaultsCountsTheJobsOfEveryTenant(t *testing.T) {
 	r, path := newActionFixture(t), "/v1/topic-defaults/change"
 	const body = `{"configs":{"set":{"log.retention.hours":"1"}}}`
-	r.setQueue(0, QueueState{Unfinished: 3})
+	r.setQueue(0, action.QueueState{Unfinished: 3})
 	r.rejects(http.StatusConflict, path, r.operatorToken(), body, "up to 3 unfinished jobs of ns.s in tenant acme")
 	r.expect(http.StatusOK, http.MethodPost, path, r.operatorToken(), r.preview(path, r.operatorToken(), body, "3 unfinished"))
 	if got := r.c.Image().Topic(acme, "ns", "s").Config.RetentionMs; got != 3_600_000 {
@@ -281,41 +282,41 @@ func TestChangeOfDefaultsCountsTheJobsOfEveryTenant(t *testing.T) {
 
 func TestSeekSkipsAndRepeatsNoMoreThanWasConfirmed(t *testing.T) {
 	r, path := newActionFixture(t), actionStream+"/seek-queue"
-	shown := QueueState{Unfinished: 4, Redriven: 2, Delayed: 1, Finished: 3}
+	shown := action.QueueState{Unfinished: 4, Redriven: 2, Delayed: 1, Finished: 3}
 	r.setQueue(0, shown)
 	confirmed := r.preview(path, r.admin, `{"group":"g","position":{"kind":"offset","value":99},"partitions":[0]}`,
 		`move queue group "g" of ns.s to 0:10, skipping up to 4 unfinished jobs, dropping 1 delayed job that is not due `+
 			`yet, returning 2 redriven jobs to the dead letters, delivering up to 3 finished jobs again$`)
 	r.rejects(http.StatusConflict, path, r.admin, `{"group":"g","offsets":{"0":99}}`, "between 2 and 10")
-	for _, now := range []QueueState{{Unfinished: 5}, {Finished: 4}} {
+	for _, now := range []action.QueueState{{Unfinished: 5}, {Finished: 4}} {
 		r.setQueue(0, now)
 		r.rejects(http.StatusConflict, path, r.admin, confirmed, "more than was confirmed")
 	}
 	r.setQueue(0, shown)
-	r.setQueue(1, QueueState{Retired: true})
+	r.setQueue(1, action.QueueState{Retired: true})
 	r.rejects(http.StatusBadRequest, path, r.admin, confirmed, "every partition needs a position")
-	r.setQueue(1, QueueState{Claimed: 1})
+	r.setQueue(1, action.QueueState{Claimed: 1})
 	r.rejects(http.StatusConflict, path, r.admin, confirmed, "1 claimed job")
-	r.setQueue(1, QueueState{})
+	r.setQueue(1, action.QueueState{})
 	r.shards.down[1] = true
 	r.rejects(http.StatusConflict, path, r.admin, confirmed, "may have claimed jobs")
 	r.expect(http.StatusOK, http.MethodPost, path, r.admin, strings.Replace(confirmed, "{", `{"force":true,`, 1))
-	r.wantApplied(QueueSeek, map[int32]ids.Offset{0: 10})
+	r.wantApplied(action.QueueSeek, map[int32]ids.Offset{0: 10})
 }
 
 func TestQueueIsDeletedOnlyIfItStaysDeletedOrByForce(t *testing.T) {
 	r, path := newActionFixture(t), actionStream+"/delete-queue"
 	r.rejects(http.StatusNotFound, path, r.admin, `{"group":"g"}`, "does not exist")
 	r.rejects(http.StatusBadRequest, path, r.admin, `{"group":""}`, "1 to 255 bytes")
-	r.setQueue(1, QueueState{DeadLetters: 2})
+	r.setQueue(1, action.QueueState{DeadLetters: 2})
 	confirmed := r.preview(path, r.admin, `{"group":"g"}`, "with 2 dead letters$")
-	r.setQueue(1, QueueState{Unfinished: 1})
+	r.setQueue(1, action.QueueState{Unfinished: 1})
 	r.rejects(http.StatusConflict, path, r.admin, confirmed, "up to 1 unfinished job")
-	r.setQueue(1, QueueState{Claimed: 1})
+	r.setQueue(1, action.QueueState{Claimed: 1})
 	r.rejects(http.StatusConflict, path, r.admin, confirmed, apitypes.CodeInUse)
-	r.setQueue(1, QueueState{})
+	r.setQueue(1, action.QueueState{})
 	r.expect(http.StatusOK, http.MethodPost, path, r.admin, confirmed)
-	r.wantApplied(QueueRetire, map[int32]ids.Offset{0: 0, 1: 0})
+	r.wantApplied(action.QueueRetire, map[int32]ids.Offset{0: 0, 1: 0})
 }
 
 func TestGroupActionsDoWhatTheirPreviewShowed(t *testing.T) {
@@ -366,12 +367,12 @@ func TestGroupActionsDoWhatTheirPreviewShowed(t *testing.T) {
 func TestDeletionStopsIfMuchMoreHasArrivedSinceItsPreview(t *testing.T) {
 	r := newActionFixture(t)
 	path, body := actionStream+"/delete-queue", `{"group":"g","force":true}`
-	r.setQueue(0, QueueState{})
+	r.setQueue(0, action.QueueState{})
 	confirmed := r.preview(path, r.admin, body, "0 dead letters")
-	r.setQueue(0, QueueState{DeadLetters: 1})
+	r.setQueue(0, action.QueueState{DeadLetters: 1})
 	r.rejects(http.StatusConflict, path, r.admin, confirmed, "1 dead letter")
 	confirmed = r.preview(path, r.admin, body, "1 dead letter")
-	r.setQueue(0, QueueState{DeadLetters: 2})
+	r.setQueue(0, action.QueueState{DeadLetters: 2})
 	r.expect(http.StatusOK, http.MethodPost, path, r.admin, confirmed)
 	clear(r.shards.applied)
 

@@ -368,7 +368,6 @@ var tenantRoutes = []struct{ method, path, body string }{
 	{http.MethodGet, "/namespaces/ns/streams/s", ""},
 	{http.MethodGet, "/namespaces/ns/streams/s/dead-letter-routes", ""},
 	{http.MethodGet, "/namespaces/ns/streams/s/schema-rejections", ""},
-	{http.MethodGet, "/namespaces/ns/streams/s/queue-groups", ""},
 	{http.MethodGet, "/namespaces/ns/streams/s/queue-groups/g/dead-letters", ""},
 	{http.MethodGet, "/namespaces/ns/streams/s/queue-groups/g/settings", ""},
 	{http.MethodPatch, "/namespaces/ns/streams/s/queue-groups/g/settings", `{}`},

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 
+	"github.com/felixlog/felix/admin/action"
 	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
@@ -74,6 +75,9 @@ func toAPIError(err error) *apiError {
 	var a *apiError
 	if errors.As(err, &a) {
 		return a
+	}
+	if e, ok := errors.AsType[*action.Error](err); ok {
+		return newError(e.Status, e.Code, "%s", e.Message)
 	}
 	var c *metadata.ConflictError
 	if errors.As(err, &c) {

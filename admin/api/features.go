@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/admin/health"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/metadata"
@@ -44,7 +45,7 @@ func nodesLacking(m *metadata.Image, v metadata.MetadataVersion) []string {
 }
 
 // upgradeNotice describes the state of an upgrade and its next step. It returns "" if no upgrade is in progress.
-func upgradeNotice(m *metadata.Image, reports []NodeReport) string {
+func upgradeNotice(m *metadata.Image, reports []health.NodeReport) string {
 	byVersion := map[string][]string{}
 	waitingFor := nodesLacking(m, metadata.MetadataLatest)
 	for _, r := range reports {

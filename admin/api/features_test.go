@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/felixlog/felix/admin/health"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -20,20 +21,20 @@ func TestMetadataVersionRequiresStoppedNodesButNotRemovedOnes(t *testing.T) {
 }
 
 func TestUpgradeNoticeNamesTheNextStep(t *testing.T) {
-	upgraded := NodeReport{Node: "a", Responding: true, Version: "0.5.0"}
+	upgraded := health.NodeReport{Node: "a", Responding: true, Version: "0.5.0"}
 	for _, c := range []struct {
 		finalized metadata.MetadataVersion
-		other     NodeReport
+		other     health.NodeReport
 		want      string
 	}{
-		{3, NodeReport{Node: "b", Responding: true, Version: "0.4.0"}, "different versions: 0.4.0 (b), 0.5.0 (a)"},
-		{3, NodeReport{Node: "b"}, "once these nodes run this version: b"},
-		{3, NodeReport{Node: "b", Responding: true, Version: "0.5.0"}, "run felixctl features finalize metadata_v4"},
-		{metadata.MetadataLatest, NodeReport{Node: "b"}, ""},
+		{3, health.NodeReport{Node: "b", Responding: true, Version: "0.4.0"}, "different versions: 0.4.0 (b), 0.5.0 (a)"},
+		{3, health.NodeReport{Node: "b"}, "once these nodes run this version: b"},
+		{3, health.NodeReport{Node: "b", Responding: true, Version: "0.5.0"}, "run felixctl features finalize metadata_v4"},
+		{metadata.MetadataLatest, health.NodeReport{Node: "b"}, ""},
 	} {
 		b := metadata.NewBuilder(metadata.NewImage(nil))
 		b.SetMetadataVersion(c.finalized)
-		got := upgradeNotice(b.Build(1), []NodeReport{upgraded, c.other})
+		got := upgradeNotice(b.Build(1), []health.NodeReport{upgraded, c.other})
 		if !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("got %q, want %q", got, c.want)
 		}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/admin/health"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/placement"
@@ -93,14 +94,14 @@ func (h *healthView) moveOf(s shard) apitypes.Move {
 		Step: stepOf(p), Reason: p.MoveReason().String(), Problem: string(m.Offline(s.topic, p)),
 	}
 	for _, b := range p.Replicas { // a change of the replica set needs a working majority
-		if h.halted(s, b) && h.current(s) <= len(p.Replicas)/2 {
-			out.Problem = nodeName(m, b) + ": " + h.progress[replicaID{s.id(), b}].Problem
+		if h.Halted(s.id(), b) && h.current(s) <= len(p.Replicas)/2 {
+			out.Problem = nodeName(m, b) + ": " + h.Progress[health.Replica{Shard: s.id(), Broker: b}].Problem
 		}
 	}
 	var lag int64
 	for _, b := range learners(p) {
-		report := h.progress[replicaID{s.id(), b}]
-		if lag += report.Lag; h.halted(s, b) || h.unavailable(b) || report.Problem == "unreachable" {
+		report := h.Progress[health.Replica{Shard: s.id(), Broker: b}]
+		if lag += report.Lag; h.Halted(s.id(), b) || h.unavailable(b) || report.Problem == "unreachable" {
 			out.Problem = nodeName(m, b) + ": " + cmp.Or(report.Problem, "unreachable")
 		}
 	}
@@ -109,7 +110,8 @@ func (h *healthView) moveOf(s shard) apitypes.Move {
 		out.Remedy = "check the disks of its replicas and the network between them, or run felixctl placement cancel"
 	}
 	for _, b := range learners(p) {
-		if problem := h.progress[replicaID{s.id(), b}].Problem; strings.HasPrefix(problem, apitypes.RestartedPrefix) {
+		problem := h.Progress[health.Replica{Shard: s.id(), Broker: b}].Problem
+		if strings.HasPrefix(problem, apitypes.RestartedPrefix) {
 			out.Problem = cmp.Or(out.Problem, nodeName(m, b)+": "+problem)
 		}
 	}

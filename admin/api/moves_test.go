@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/felixlog/felix/admin/health"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -23,9 +24,9 @@ func (r *fixture) operate(request string, status int, want string) {
 func TestMoveStartsShowsProgressAndIsCancelled(t *testing.T) {
 	r := newFixtureWithDownNode(t, func(o *Options) {
 		o.MoveLimits.Cluster = 1
-		o.Reports = func(context.Context) []NodeReport {
-			learner := ReplicaReport{Shard: ids.ShardID{Topic: ids.TopicID{1}}, Broker: 3, Lag: 7}
-			return []NodeReport{{Node: "node-1", Responding: true, Replicas: []ReplicaReport{learner}}}
+		o.Reports = func(context.Context) []health.NodeReport {
+			learner := health.ReplicaReport{Shard: ids.ShardID{Topic: ids.TopicID{1}}, Broker: 3, Lag: 7}
+			return []health.NodeReport{{Node: "node-1", Responding: true, Replicas: []health.ReplicaReport{learner}}}
 		}
 	})
 	move := func(stream, more string) string {
@@ -67,9 +68,9 @@ func TestMovePlacesACacheThatWasNeverUsed(t *testing.T) {
 
 func TestMoveNamesTheMemberThatBlocksIt(t *testing.T) {
 	r := newFixtureWithDownNode(t, func(o *Options) {
-		o.Reports = func(context.Context) []NodeReport {
-			member := ReplicaReport{Shard: ids.ShardID{Topic: ids.TopicID{3}}, Broker: 2, Problem: "disk_failing"}
-			return []NodeReport{{Node: "node-1", Responding: true, Replicas: []ReplicaReport{member}}}
+		o.Reports = func(context.Context) []health.NodeReport {
+			member := health.ReplicaReport{Shard: ids.ShardID{Topic: ids.TopicID{3}}, Broker: 2, Problem: "disk_failing"}
+			return []health.NodeReport{{Node: "node-1", Responding: true, Replicas: []health.ReplicaReport{member}}}
 		}
 	})
 	r.operate(`POST /v1/shard-moves {"tenant_id":"acme","namespace":"ns","stream":"s2","shard":0,`+

@@ -263,7 +263,11 @@ func (d *documentBuilder) responses(rt *route) object {
 
 // operationID returns the route's OpenAPI operation ID, which is the name of its handler function.
 func (rt *route) operationID() string {
-	full := runtime.FuncForPC(reflect.ValueOf(rt.handle).Pointer()).Name()
+	named := rt.named
+	if named == nil {
+		named = rt.handle
+	}
+	full := runtime.FuncForPC(reflect.ValueOf(named).Pointer()).Name()
 	return full[strings.LastIndexByte(full, '.')+1:]
 }
 

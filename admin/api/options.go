@@ -12,8 +12,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/admin/action"
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/admin/backup"
+	"github.com/felixlog/felix/admin/health"
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
@@ -84,7 +86,7 @@ type Options struct {
 	// AdvertiseKafka changes the advertised addresses of this node's Kafka listeners. If it is nil, that is rejected.
 	AdvertiseKafka func(ctx context.Context, listeners string) error
 	// Reports asks every node about its health. It is optional.
-	Reports func(ctx context.Context) []NodeReport
+	Reports func(ctx context.Context) []health.NodeReport
 	// Accounts returns the largest accounts in a tenant, or in all if it is empty, and the nodes that did not respond.
 	Accounts func(ctx context.Context, tenant string) (_ []apitypes.Account, missing []string)
 	// Release deletes the state that is charged to an account. If it is nil, that is unavailable.
@@ -100,7 +102,7 @@ type Options struct {
 	// Queues serves the queue listings. If it is nil, they are unavailable.
 	Queues Queues
 	// Shards serves the destructive actions. Their routes require it.
-	Shards Shards
+	Shards action.Shards
 	// Kafka returns a client of the Kafka front end that acts with a token of this API, for a caller at an address. If
 	// it is nil, the actions on Kafka groups are unavailable.
 	Kafka func(token string, from netip.Addr) (*kafka.Client, error)
@@ -109,7 +111,7 @@ type Options struct {
 	// Mirrors serves the routes of mirrors. If it is nil, they are unavailable.
 	Mirrors Mirrors
 	// CheckTier starts or polls a check on a broker, and returns within seconds. If it is nil, that is unavailable.
-	CheckTier func(context.Context, TierCheckRequest) (apitypes.TierCheck, error)
+	CheckTier func(context.Context, health.TierCheckRequest) (apitypes.TierCheck, error)
 	// TakeOverTier continues a takeover of the object store on a broker. Without a claim, it changes nothing. If it is
 	// nil, that is unavailable.
 	TakeOverTier func(context.Context, apitypes.TierTakeoverRequest) (apitypes.TierTakeover, error)
@@ -171,7 +173,7 @@ func (o Options) withDefaults() Options {
 		o.Disks = func(context.Context) map[ids.BrokerID]placement.Disk { return nil }
 	}
 	if o.Reports == nil {
-		o.Reports = func(context.Context) []NodeReport { return nil }
+		o.Reports = func(context.Context) []health.NodeReport { return nil }
 	}
 	if o.Usage == nil {
 		o.Usage = func(context.Context, string) (metadata.TenantUsage, bool) { return nil, true }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/admin/health"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/placement"
@@ -99,18 +100,20 @@ func previewAbandon(c *call) (response, error) {
 	m := c.image
 	from = filter(from, func(s shard) bool { return controller.Stranded(m, s.topic, s.partition()) })
 	reports := c.server.opts.Reports(c.ctx)
-	h, extents := newHealthView(m, reports), map[replicaID]LogExtent{}
+	h, extents := newHealthView(m, reports), map[health.Replica]health.LogExtent{}
 	for _, r := range reports {
 		n, _ := m.NodeByID(r.Node)
 		for _, x := range r.Extents {
-			extents[replicaID{x.Shard, n.Broker}] = x
+			extents[health.Replica{Shard: x.Shard, Broker: n.Broker}] = x
 		}
 	}
 	return ok(paginate(p, from, shard.key, func(s shard) any { return abandonment(m, h, s, extents) })), nil
 }
 
 // abandonment describes what abandoning s would lose. m decides which nodes are live, as it does for the command.
-func abandonment(m *metadata.Image, h *healthView, s shard, extents map[replicaID]LogExtent) apitypes.Abandonment {
+func abandonment(
+	m *metadata.Image, h *healthView, s shard, extents map[health.Replica]health.LogExtent,
+) apitypes.Abandonment {
 	p := s.partition()
 	out := apitypes.Abandonment{
 		ShardName: s.name(), Offline: string(m.Offline(s.topic, p)), Kept: []string{}, Lost: []string{},
@@ -118,10 +121,10 @@ func abandonment(m *metadata.Image, h *healthView, s shard, extents map[replicaI
 	if p.Tier != nil && p.Tier.Start < p.Tier.End {
 		out.TieredEnd = int64(p.Tier.End)
 	}
-	furthest, formerEnd := LogExtent{Epoch: ids.NoEpoch}, ids.Offset(0)
+	furthest, formerEnd := health.LogExtent{Epoch: ids.NoEpoch}, ids.Offset(0)
 	for _, b := range controller.Copies(p) {
 		n, _ := m.Node(b)
-		x, reported := extents[replicaID{s.id(), b}]
+		x, reported := extents[health.Replica{Shard: s.id(), Broker: b}]
 		if reported && n.Live && cmp.Or(cmp.Compare(x.Epoch, furthest.Epoch), cmp.Compare(x.End, furthest.End)) > 0 {
 			furthest = x
 		}

@@ -37,24 +37,21 @@ func queueRoutes() []route {
 			method: http.MethodGet, path: stream + "/dead-letter-routes",
 			auth: authPathTenant, perm: "stream.manage on the stream",
 			summary: "List the queues that copy dead letters into or out of a stream", handle: getDeadLetterRoutes,
-			responses:   map[int]any{http.StatusOK: apitypes.DeadLetterRoutes{}},
-			extraErrors: []int{http.StatusNotFound},
+			responses: map[int]any{http.StatusOK: apitypes.DeadLetterRoutes{}}, extraErrors: []int{http.StatusNotFound},
 		},
 		{
 			method: http.MethodGet, path: path,
 			auth: authPathTenant, perm: "any permission on the stream or on one of its queues",
 			summary: "List the queue groups that the caller may use, for each shard of a stream",
-			handle: listQueueGroups,
-			query:       paging,
-			responses:   map[int]any{http.StatusOK: apitypes.Page[apitypes.QueueGroup]{}},
+			handle:  listQueueGroups,
+			query:   paging, responses: map[int]any{http.StatusOK: apitypes.Page[apitypes.QueueGroup]{}},
 			extraErrors: []int{http.StatusNotFound, http.StatusServiceUnavailable},
 		},
 		{
 			method: http.MethodGet, path: path + "/{group}/dead-letters",
 			auth: authPathTenant, perm: "stream.manage on the stream",
 			summary: "List the dead letters of a queue group", handle: listDeadLetters,
-			query:       paging,
-			responses:   map[int]any{http.StatusOK: apitypes.Page[apitypes.DeadLetter]{}},
+			query: paging, responses: map[int]any{http.StatusOK: apitypes.Page[apitypes.DeadLetter]{}},
 			extraErrors: []int{http.StatusNotFound, http.StatusServiceUnavailable},
 		},
 		{
@@ -62,16 +59,14 @@ func queueRoutes() []route {
 			auth: authPathTenant, perm: "group.consume or group.manage on the queue, " +
 				"or Read on its topic and Describe on its Kafka group",
 			summary: "Get a queue's settings", handle: getQueueSettings,
-			responses:   map[int]any{http.StatusOK: apitypes.QueueSettings{}},
-			extraErrors: []int{http.StatusNotFound},
+			responses: map[int]any{http.StatusOK: apitypes.QueueSettings{}}, extraErrors: []int{http.StatusNotFound},
 		},
 		{
 			method: http.MethodPatch, path: path + "/{group}/settings",
 			auth: authPathTenant, perm: "group.manage on the queue; to set a dead-letter topic, also " +
 				"stream.publish on it and stream.subscribe on the queue's stream",
 			summary: "Change a queue's settings; null restores a default", handle: patchQueueSettings,
-			request:     apitypes.QueueSettingsPatch{},
-			responses:   map[int]any{http.StatusOK: apitypes.QueueSettings{}},
+			request: apitypes.QueueSettingsPatch{}, responses: map[int]any{http.StatusOK: apitypes.QueueSettings{}},
 			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
 		},
 	}

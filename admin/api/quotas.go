@@ -19,8 +19,7 @@ func quotaRoutes() []route {
 		{
 			method: http.MethodPatch, path: tenant, auth: authOperator, perm: "tenant.manage on cluster:*",
 			summary: "Change a tenant's limits (0 removes one)", handle: patchTenantQuota,
-			request:   apitypes.QuotaLimits{},
-			responses: done,
+			request: apitypes.QuotaLimits{}, responses: done,
 		},
 		{
 			method: http.MethodDelete, path: tenant, auth: authOperator, perm: "tenant.manage on cluster:*",
@@ -30,8 +29,7 @@ func quotaRoutes() []route {
 		{
 			method: http.MethodPatch, path: namespace, auth: authTenantOrOperator, perm: manageTenant,
 			summary: "Change a namespace's limits (0 removes one)", handle: patchNamespaceQuota,
-			request:   apitypes.QuotaLimits{},
-			responses: done, extraErrors: []int{http.StatusNotFound},
+			request: apitypes.QuotaLimits{}, responses: done, extraErrors: []int{http.StatusNotFound},
 		},
 		{
 			method: http.MethodDelete, path: namespace, auth: authTenantOrOperator, perm: manageTenant,

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/admin/health"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -66,9 +67,9 @@ func (h *healthView) readinessRemedy(s shard, r *apitypes.Replication) string {
 		name := nodeName(h.image, b)
 		switch {
 		case reason != metadata.Online && reason != notServing:
-		case h.opening(s, b):
+		case h.Opening(s.id(), b):
 			return "wait until " + name + " has opened and recovered its log; if that is slow, check its disk"
-		case h.progress[replicaID{s.id(), b}].Problem == "withdrawn":
+		case h.Progress[health.Replica{Shard: s.id(), Broker: b}].Problem == "withdrawn":
 			return name + " has returned, but counts toward commits only once the controllers have recorded that; " +
 				"if this persists, check that a majority of them is running and reachable"
 		}
@@ -80,7 +81,7 @@ func (h *healthView) readinessRemedy(s shard, r *apitypes.Replication) string {
 func (h *healthView) awaitsCatchUp(s shard, r *apitypes.Replication) bool {
 	p := s.partition()
 	if reason := metadata.OfflineReason(r.Offline); reason != metadata.Online {
-		return reason == notServing && h.problems[replicaID{s.id(), p.Leader}] == "catching_up"
+		return reason == notServing && h.Problems[health.Replica{Shard: s.id(), Broker: p.Leader}] == "catching_up"
 	}
 	// A majority is available, or the shard would be offline.
 	absent := func(b ids.BrokerID) bool { return h.unavailable(b) || slices.Contains(p.Lagging(), b) }
@@ -157,7 +158,7 @@ func (h *healthView) directoryRemedy(s shard) string {
 // formerCopy describes where the records of broker b's replaced replica may still be.
 func (h *healthView) formerCopy(s shard, b ids.BrokerID) string {
 	switch name := nodeName(h.image, b); {
-	case h.missing[replicaID{s.id(), b}]:
+	case h.missing[health.Replica{Shard: s.id(), Broker: b}]:
 		return "the missing files in the shards directory of " + name
 	case s.partition().RemembersDirectory(b):
 		return "the previous data directory of " + name
@@ -176,7 +177,7 @@ func laterEpochRemedy(m *metadata.Image) string {
 }
 
 // faultRemedy returns the advice for the storage fault f of a replica of s.
-func (h *healthView) faultRemedy(s shard, f ReplicaReport) string {
+func (h *healthView) faultRemedy(s shard, f health.ReplicaReport) string {
 	p := s.partition()
 	switch {
 	case f.Problem == "newer_format":

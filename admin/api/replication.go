@@ -3,68 +3,14 @@ package api
 import (
 	"cmp"
 	"slices"
-	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/admin/health"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/controller/placement"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
-
-// NodeReport is a node's own account of its health.
-type NodeReport struct {
-	Node             ids.NodeID
-	Responding       bool // if false, only Node and Controller are set
-	Controller       bool
-	ControllerLeader bool
-	Version          string
-	DiskFull         bool
-	CatchingUp       bool            // Problems has the details
-	StopRequested    bool            // the node will stop when that is safe
-	Stopping         bool            // it is stopping, or is checking whether it may
-	HeartbeatAge     time.Duration   // 0 if the node has sent none
-	Faults           []ReplicaReport // storage faults
-	Replicas         []ReplicaReport // the node's own replicas, and their followers, that lag or have a problem
-	Problems         []string        // of the node as a whole, each with its remedy
-	Notices          []string        // do not affect health
-	NoticeKinds      []string        // one for each notice
-	StalledMoves     []ids.ShardID   // shards that the node leads
-	Tier             []TierReport    // problems of tiered storage, at most one of each kind
-	Extents          []LogExtent     // the record logs of offline shards, and those that have lost their files
-
-	DiskUsedBytes, DiskTotalBytes int64 // 0 if unknown
-
-	// Authorities is a digest of the CAs that the node trusts and that have issued its certificates, or "" if unknown.
-	Authorities string
-}
-
-// AddNotices appends notices of one kind, such as apitypes.NoticeQueue.
-func (r *NodeReport) AddNotices(kind string, notices ...string) {
-	for _, notice := range notices {
-		r.Notices, r.NoticeKinds = append(r.Notices, notice), append(r.NoticeKinds, kind)
-	}
-}
-
-// ReplicaReport describes one broker's replica of a shard.
-type ReplicaReport struct {
-	Shard   ids.ShardID
-	Broker  ids.BrokerID
-	Lag     int64 // records
-	Problem string
-	// For a storage fault: the log has lost all its files, or no other replica can repair it.
-	Missing, Unrepairable bool
-	// LastCopy names the unrepairable records, as the value of felix log repair --last-copy.
-	LastCopy string
-}
-
-// LogExtent describes how far a node's record log goes.
-type LogExtent struct {
-	Shard     ids.ShardID
-	Epoch     ids.LeaderEpoch // of the last record
-	End       ids.Offset
-	FormerEnd ids.Offset // of a log that has lost its files
-}
 
 const (
 	// maxListedFaults limits the faulty replicas that the replication report names.
@@ -78,23 +24,17 @@ const (
 // healthView combines the metadata with the reports of the nodes. The reports keep it accurate while the controllers
 // have no majority and cannot update the metadata.
 type healthView struct {
-	image        *metadata.Image // with the nodes that did not respond marked as unreachable
-	reports      []NodeReport
-	problems     map[replicaID]string        // according to the replica itself
-	progress     map[replicaID]ReplicaReport // according to its leader
-	stalled      map[ids.ShardID]bool        // moves without progress
-	unrepairable map[ids.ShardID]bool        // shards with damage that no replica can repair
-	missing      map[replicaID]bool          // replicas with a log that has lost its files
+	image   *metadata.Image // with the nodes that did not respond marked as unreachable
+	reports []health.NodeReport
+	health.Replicas
+	stalled      map[ids.ShardID]bool    // moves without progress
+	unrepairable map[ids.ShardID]bool    // shards with damage that no replica can repair
+	missing      map[health.Replica]bool // replicas with a log that has lost its files
 }
 
-type replicaID struct {
-	shard  ids.ShardID
-	broker ids.BrokerID
-}
-
-func newHealthView(m *metadata.Image, reports []NodeReport) *healthView {
-	h := &healthView{reports: reports, problems: map[replicaID]string{}, progress: map[replicaID]ReplicaReport{}}
-	h.stalled, h.unrepairable, h.missing = map[ids.ShardID]bool{}, map[ids.ShardID]bool{}, map[replicaID]bool{}
+func newHealthView(m *metadata.Image, reports []health.NodeReport) *healthView {
+	h := &healthView{reports: reports, Replicas: health.IndexReplicas(m, reports)}
+	h.stalled, h.unrepairable, h.missing = map[ids.ShardID]bool{}, map[ids.ShardID]bool{}, map[health.Replica]bool{}
 	b := metadata.NewBuilder(m)
 	for _, report := range reports {
 		for _, id := range report.StalledMoves {
@@ -108,17 +48,10 @@ func newHealthView(m *metadata.Image, reports []NodeReport) *healthView {
 		for _, f := range report.Faults {
 			id := f.Shard.WithKind(ids.RecordLog)
 			if f.Missing {
-				h.missing[replicaID{id, f.Broker}] = true
+				h.missing[health.Replica{Shard: id, Broker: f.Broker}] = true
 			}
 			if f.Unrepairable {
 				h.unrepairable[id] = true
-			}
-		}
-		for _, r := range report.Replicas {
-			if id := (replicaID{r.Shard, r.Broker}); r.Broker == n.Broker {
-				h.problems[id] = r.Problem
-			} else {
-				h.progress[id] = r
 			}
 		}
 	}
@@ -206,58 +139,14 @@ func (h *healthView) cutOff(b ids.BrokerID) bool {
 	return n.Live && n.Unreachable && !n.Stopping
 }
 
-// halted reports whether follower b cannot replicate s although it is reachable.
-func (h *healthView) halted(s shard, b ids.BrokerID) bool {
-	switch h.progress[replicaID{s.id(), b}].Problem {
-	case "diverged", "disk_failing", "log_unavailable":
-		return !h.opening(s, b)
-	}
-	return false
-}
-
-// opening reports whether b is still opening its replica of s.
-func (h *healthView) opening(s shard, b ids.BrokerID) bool {
-	return h.problems[replicaID{s.id(), b}] == "opening"
-}
-
 // current returns the number of working replicas of s that are in sync.
 func (h *healthView) current(s shard) (n int) {
 	for _, b := range s.partition().InSync() {
-		if !h.unavailable(b) && !h.halted(s, b) && !h.opening(s, b) {
+		if !h.unavailable(b) && !h.Halted(s.id(), b) && !h.Opening(s.id(), b) {
 			n++
 		}
 	}
 	return n
-}
-
-// ReplicaPeers returns the brokers that share a partition with the node self. The value is true if one of those
-// replicas is out of sync or cannot write, while that of self is working. The partition may then depend on self.
-func ReplicaPeers(m *metadata.Image, reports []NodeReport, self ids.NodeID) (behind map[ids.NodeID]bool) {
-	own, isBroker := m.NodeByID(self)
-	if !isBroker {
-		return nil
-	}
-	h, full := newHealthView(m, reports), map[ids.NodeID]bool{}
-	for _, r := range reports {
-		full[r.Node] = r.DiskFull
-	}
-	behind = map[ids.NodeID]bool{}
-	for s := range allShards(m) {
-		replicas := s.partition().Replicas
-		if !slices.Contains(replicas, own.Broker) {
-			continue
-		}
-		inSync := s.partition().InSync()
-		working := func(n metadata.Node) bool {
-			return slices.Contains(inSync, n.Broker) && !h.halted(s, n.Broker) && !h.opening(s, n.Broker) && !full[n.ID]
-		}
-		for _, b := range replicas {
-			if n, ok := m.Node(b); ok && b != own.Broker {
-				behind[n.ID] = behind[n.ID] || working(own) && !working(n)
-			}
-		}
-	}
-	return behind
 }
 
 func (s shard) desiredReplicas() int {
@@ -269,7 +158,7 @@ func (s shard) desiredReplicas() int {
 
 func (h *healthView) offline(s shard) metadata.OfflineReason {
 	reason := h.image.Offline(s.topic, s.partition())
-	if reason == metadata.Online && h.problems[replicaID{s.id(), s.partition().Leader}] != "" {
+	if reason == metadata.Online && h.Problems[health.Replica{Shard: s.id(), Broker: s.partition().Leader}] != "" {
 		return notServing
 	}
 	return reason
@@ -288,13 +177,13 @@ func (h *healthView) replicationOf(s shard) apitypes.Replication {
 		Lagging: nodeNames(m, p.Lagging()), Recovering: nodeNames(m, p.Recovering()), Withdrawn: nodeNames(m, p.Withdrawn()),
 	}
 	for _, b := range slices.Concat(p.Replicas, learners(p)) {
-		id, name := replicaID{s.id(), b}, nodeName(m, b)
+		id, name := health.Replica{Shard: s.id(), Broker: b}, nodeName(m, b)
 		if h.unavailable(b) {
 			out.Unavailable = append(out.Unavailable, name)
-		} else if h.halted(s, b) {
+		} else if h.Halted(s.id(), b) {
 			out.Halted = append(out.Halted, name)
 		}
-		if lag, problem := h.progress[id].Lag, cmp.Or(h.problems[id], h.progress[id].Problem); lag > 0 || problem != "" {
+		if lag, problem := h.Progress[id].Lag, cmp.Or(h.Problems[id], h.Progress[id].Problem); lag > 0 || problem != "" {
 			out.Details = append(out.Details, apitypes.ReplicaDetail{Node: name, LagRecords: lag, Problem: problem})
 		}
 	}
@@ -307,8 +196,8 @@ func (h *healthView) replicationOf(s shard) apitypes.Replication {
 
 func (h *healthView) nodes() (out []apitypes.NodeHealth) {
 	lag := map[ids.BrokerID]int64{}
-	for id, r := range h.progress {
-		lag[id.broker] += r.Lag
+	for id, r := range h.Progress {
+		lag[id.Broker] += r.Lag
 	}
 	for _, r := range withAuthorityNotices(h.reports) {
 		row := apitypes.NodeHealth{
@@ -336,9 +225,9 @@ func (h *healthView) nodes() (out []apitypes.NodeHealth) {
 // withAuthorityNotices returns a copy of reports, with a notice for each node whose CAs differ from those of most
 // nodes. Such a node can look healthy until its connections are opened again. It is not a problem, because a rolling
 // replacement of a CA passes through this state and must be able to wait for health.
-func withAuthorityNotices(reports []NodeReport) []NodeReport {
+func withAuthorityNotices(reports []health.NodeReport) []health.NodeReport {
 	counts := map[string]int{}
-	var usual NodeReport
+	var usual health.NodeReport
 	for _, r := range reports {
 		if r.Authorities == "" {
 			continue
@@ -361,7 +250,7 @@ func withAuthorityNotices(reports []NodeReport) []NodeReport {
 
 // faults returns the first maxListedFaults storage faults in the cluster, and their total number.
 func (h *healthView) faults() (listed []apitypes.ShardFault, total int) {
-	byShard := map[ids.ShardID][]ReplicaReport{}
+	byShard := map[ids.ShardID][]health.ReplicaReport{}
 	for _, r := range h.reports {
 		for _, f := range r.Faults {
 			// The same fault of a replica's record log and queue log counts once.

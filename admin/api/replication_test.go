@@ -8,16 +8,17 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/admin/health"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
 
 func TestReplicationUsesNodeReports(t *testing.T) {
 	r := newFixtureWithDownNode(t, func(o *Options) {
-		o.Reports = func(context.Context) []NodeReport {
-			lag := ReplicaReport{Shard: ids.ShardID{Topic: ids.TopicID{3}}, Broker: 2, Lag: 7}
-			return []NodeReport{
-				{Node: "node-1", Responding: true, Version: "v1", HeartbeatAge: time.Second, Replicas: []ReplicaReport{lag}},
+		o.Reports = func(context.Context) []health.NodeReport {
+			lag := health.ReplicaReport{Shard: ids.ShardID{Topic: ids.TopicID{3}}, Broker: 2, Lag: 7}
+			return []health.NodeReport{
+				{Node: "node-1", Responding: true, Version: "v1", HeartbeatAge: time.Second, Replicas: []health.ReplicaReport{lag}},
 				{Node: "node-2"},
 			}
 		}
@@ -38,10 +39,10 @@ func TestReplicationUsesNodeReports(t *testing.T) {
 func TestStalledMoveAndSlowDiskAreReportedWithARemedy(t *testing.T) {
 	id := ids.ShardID{Topic: ids.TopicID{3}}
 	r := newFixtureWithDownNode(t, func(o *Options) {
-		o.Reports = func(context.Context) []NodeReport {
-			return []NodeReport{{
+		o.Reports = func(context.Context) []health.NodeReport {
+			return []health.NodeReport{{
 				Node: "node-1", Responding: true, Problems: []string{"disk is slow"}, StalledMoves: []ids.ShardID{id},
-				Replicas: []ReplicaReport{{Shard: id, Broker: 3, Problem: "unreachable"}},
+				Replicas: []health.ReplicaReport{{Shard: id, Broker: 3, Problem: "unreachable"}},
 			}}
 		}
 	})
@@ -66,9 +67,9 @@ func TestMoveThatStartedOverNamesTheCause(t *testing.T) {
 		"restarted_by_compaction": "node-3: restarted_by_compaction", "catching_up": nil,
 	} {
 		r := newFixtureWithDownNode(t, func(o *Options) {
-			o.Reports = func(context.Context) []NodeReport {
-				learner := ReplicaReport{Shard: id, Broker: 3, Problem: problem}
-				return []NodeReport{{Node: "node-1", Responding: true, Replicas: []ReplicaReport{learner}}}
+			o.Reports = func(context.Context) []health.NodeReport {
+				learner := health.ReplicaReport{Shard: id, Broker: 3, Problem: problem}
+				return []health.NodeReport{{Node: "node-1", Responding: true, Replicas: []health.ReplicaReport{learner}}}
 			}
 		})
 		r.propose(metadata.RegisterNode{ID: "node-2"})
@@ -93,7 +94,7 @@ func TestPartitionThatWaitsForACatchUpHasARemedy(t *testing.T) {
 		level    string
 		lagging  []ids.BrokerID
 		down     bool // node-2
-		problems []ReplicaReport
+		problems []health.ReplicaReport
 		want     string
 	}{
 		"one follower lags":        {lagging: []ids.BrokerID{3}, want: "wait for the replicas to catch up"},
@@ -101,20 +102,20 @@ func TestPartitionThatWaitsForACatchUpHasARemedy(t *testing.T) {
 		"one lags and one is down": {lagging: []ids.BrokerID{3}, down: true, want: restart},
 		"the leader commits alone": {level: "leader", lagging: []ids.BrokerID{2, 3}, want: "wait for the replicas to catch up"},
 		"a follower is halted": {
-			lagging: []ids.BrokerID{2, 3}, problems: []ReplicaReport{{Shard: id, Broker: 2, Problem: "diverged"}},
+			lagging: []ids.BrokerID{2, 3}, problems: []health.ReplicaReport{{Shard: id, Broker: 2, Problem: "diverged"}},
 			want: "check the log and the disk of the halted node",
 		},
-		"the term waits": {problems: []ReplicaReport{{Shard: id, Broker: 1, Problem: "catching_up"}}, want: check},
+		"the term waits": {problems: []health.ReplicaReport{{Shard: id, Broker: 1, Problem: "catching_up"}}, want: check},
 		"the term waits for another reason": {
-			problems: []ReplicaReport{{Shard: id, Broker: 1, Problem: "fencing"}}, want: "if this persists",
+			problems: []health.ReplicaReport{{Shard: id, Broker: 1, Problem: "fencing"}}, want: "if this persists",
 		},
 		"the leader is opening its log": {
-			problems: []ReplicaReport{{Shard: id, Broker: 1, Problem: "opening"}}, want: "wait until node-1 has opened",
+			problems: []health.ReplicaReport{{Shard: id, Broker: 1, Problem: "opening"}}, want: "wait until node-1 has opened",
 		},
 	} {
 		r := newFixtureWithDownNode(t, func(o *Options) {
-			o.Reports = func(context.Context) []NodeReport {
-				return []NodeReport{{Node: "node-1", Responding: true, Replicas: tc.problems}}
+			o.Reports = func(context.Context) []health.NodeReport {
+				return []health.NodeReport{{Node: "node-1", Responding: true, Replicas: tc.problems}}
 			}
 		})
 		r.propose(metadata.RegisterNode{ID: "node-2"})
@@ -187,7 +188,7 @@ func TestDirectoriesArePutBackOneAtATime(t *testing.T) {
 }
 
 func TestNodeWithOtherCAsThanMostGetsANotice(t *testing.T) {
-	reports := withAuthorityNotices([]NodeReport{
+	reports := withAuthorityNotices([]health.NodeReport{
 		{Node: "missed", Authorities: "old"},
 		{Node: "b", Authorities: "new"},
 		{Node: "c", Authorities: "new"},

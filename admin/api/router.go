@@ -18,6 +18,7 @@ type route struct {
 	perm    string // required permission, for documentation only
 	summary string // OpenAPI summary
 	handle  func(*call) (response, error)
+	named   any // the function after which the operation is named, if that is not handle
 
 	// These fields feed the OpenAPI document, which tests validate responses against.
 	query       []parameter

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/felixlog/felix/admin/action"
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/controller/placement"
@@ -49,8 +50,7 @@ func scalingRoutes() []route {
 				name: "unplaceable", schema: object{"type": "integer", "minimum": 0},
 				description: "Reject the removal if it leaves more shards without a broker for a replica than this.",
 			}),
-			extraErrors: nodeErrors,
-			responses:   map[int]any{http.StatusNoContent: nil, http.StatusOK: apitypes.NodeChange{}},
+			extraErrors: nodeErrors, responses: map[int]any{http.StatusNoContent: nil, http.StatusOK: apitypes.NodeChange{}},
 		},
 		{
 			method: http.MethodPost, path: "/v1/placement/rebalance", auth: authAnyTenant, perm: perm,
@@ -193,7 +193,7 @@ func (c *call) checkUnplaceable(cmd metadata.RemoveNode) error {
 		return nil
 	}
 	if f := c.forecast(after, true); f.Unplaceable > accepted {
-		return changed("without node %s, %s, which the preview did not show", cmd.ID, f.UnplaceableNote())
+		return action.Changed("without node %s, %s, which the preview did not show", cmd.ID, f.UnplaceableNote())
 	}
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 
+	"github.com/felixlog/felix/admin/health"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/metadata"
 )
@@ -35,9 +36,9 @@ func (threeVoters) Members(context.Context) []controller.Member {
 }
 
 func TestRemovalKeepsTheControllerMajority(t *testing.T) {
-	reports := []NodeReport{{Node: "node-2", Controller: true}, {Node: "node-1", Controller: true, Responding: true}}
+	reports := []health.NodeReport{{Node: "node-2", Controller: true}, {Node: "node-1", Controller: true, Responding: true}}
 	r := newFixtureWithDownNode(t, func(o *Options) {
-		o.Controller, o.Reports = threeVoters{o.Controller}, func(context.Context) []NodeReport { return reports }
+		o.Controller, o.Reports = threeVoters{o.Controller}, func(context.Context) []health.NodeReport { return reports }
 	})
 	r.operate("DELETE /v1/nodes/node-3?dry_run=true", 409, codeControllerQuorum)
 	r.operate("POST /v1/nodes/node-3/drain", 200, "")

@@ -364,8 +364,11 @@ func patchStream(c *call) (response, error) {
 	if err := c.readBody(&req); err != nil {
 		return response{}, err
 	}
-	ref := metadata.TopicRef{Tenant: c.params["tenant"], Namespace: c.params["namespace"], Name: c.params["stream"]}
-	cmd, err := updateCommand(ref, &req.StreamPatch)
+	t, err := c.stream(auth.KafkaAlterConfigs)
+	if err != nil {
+		return response{}, err
+	}
+	cmd, err := updateCommand(metadata.TopicRef{ID: t.ID, Tenant: t.Tenant}, &req.StreamPatch)
 	err = cmp.Or(
 		immutable("stream", req.Stream),
 		immutable("kind", req.Kind),
@@ -377,11 +380,18 @@ func patchStream(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	item, err := c.proposeItem(cmd)
-	if err != nil {
+	if t, err = c.patchTopic(t, cmd); err != nil {
 		return response{}, err
 	}
-	return ok(c.streamOf(item.Topic)), nil
+	return ok(c.streamOf(t)), nil
+}
+
+// patchTopic applies cmd to t whatever it deletes, and returns the changed topic.
+func (c *call) patchTopic(t *metadata.Topic, cmd metadata.Command) (*metadata.Topic, error) {
+	planner := c.planner()
+	planner.Unconditional = true
+	_, err := planner.ChangeTopic(t, cmd, new(apitypes.TopicChangeRequest))
+	return cmp.Or(c.server.opts.Controller.Image().TopicByID(t.ID), t), err
 }
 
 func updateCommand(ref metadata.TopicRef, req *apitypes.StreamPatch) (metadata.Command, error) {
@@ -405,10 +415,8 @@ func deleteStream(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	// Delete by ID, in case the stream is concurrently re-created under the same name.
-	_, err = c.proposeItem(metadata.DeleteTopics{Topics: []metadata.TopicRef{{ID: t.ID, Tenant: t.Tenant}}})
-	if err != nil {
-		return response{}, err
-	}
-	return noContent(), nil
+	planner := c.planner()
+	planner.Unconditional = true
+	_, err = planner.DeleteTopic(t, new(apitypes.TopicDeletionRequest))
+	return noContent(), err
 }

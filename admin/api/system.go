@@ -25,7 +25,7 @@ func ready(c *call) (response, error) {
 }
 
 // health is an alias of ready. It is a separate function because operation IDs are derived from handler names.
-func health(c *call) (response, error) { return ready(c) }
+func (c *call) health() (response, error) { return ready(c) }
 
 // readinessCache caches the result of Options.Ready to keep probes cheap.
 type readinessCache struct {

@@ -6,23 +6,14 @@ import (
 	"strconv"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/admin/health"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
 
 // maxCheckIDBytes limits the ID that a client chooses for a check.
 const maxCheckIDBytes = 64
-
-// TierCheckRequest starts a check of a shard's objects, or polls the check that an equal request has started.
-type TierCheckRequest struct {
-	Shard   ids.ShardID
-	ReadAll bool
-	ID      string // chosen by the client, so that it never gets the result of an earlier check
-	// Accept makes the request give up these offsets instead, unless it is zero.
-	Accept apitypes.OffsetRange
-}
 
 func tierRoutes() []route {
 	const path = "/v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/tier"
@@ -30,8 +21,7 @@ func tierRoutes() []route {
 		{
 			method: http.MethodGet, path: path, auth: authPathTenant, perm: "stream.manage on the stream",
 			summary: "List the offsets and bytes that each shard has in the object store", handle: getStreamTier,
-			query:       []parameter{visibleParameter},
-			responses:   map[int]any{http.StatusOK: apitypes.StreamTier{}},
+			query: []parameter{visibleParameter}, responses: map[int]any{http.StatusOK: apitypes.StreamTier{}},
 			extraErrors: []int{http.StatusNotFound},
 		},
 		{
@@ -48,8 +38,7 @@ func tierRoutes() []route {
 		{
 			method: http.MethodPost, path: path + "/accept-loss", auth: authPathTenant, perm: "stream.manage on the stream",
 			summary: "Give up the records of a missing or corrupt object (repeat until done)", handle: acceptTierLoss,
-			request:     apitypes.TierLossRequest{},
-			responses:   map[int]any{http.StatusOK: apitypes.TierCheck{}},
+			request: apitypes.TierLossRequest{}, responses: map[int]any{http.StatusOK: apitypes.TierCheck{}},
 			extraErrors: []int{http.StatusNotFound, http.StatusConflict, http.StatusServiceUnavailable},
 		},
 		{
@@ -61,8 +50,7 @@ func tierRoutes() []route {
 		{
 			method: http.MethodPost, path: "/v1/tier/takeover", auth: authAnyTenant, perm: "node.manage on cluster:*",
 			summary: "Make this cluster the owner of the object store (repeat until it is)", handle: takeOverTier,
-			request:     apitypes.TierTakeoverRequest{},
-			responses:   map[int]any{http.StatusOK: apitypes.TierTakeover{}},
+			request: apitypes.TierTakeoverRequest{}, responses: map[int]any{http.StatusOK: apitypes.TierTakeover{}},
 			extraErrors: []int{http.StatusConflict, http.StatusServiceUnavailable},
 		},
 	}
@@ -92,7 +80,7 @@ func checkTier(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	req := TierCheckRequest{Shard: t.Shard(0)}
+	req := health.TierCheckRequest{Shard: t.Shard(0)}
 	if text, err := c.query("shard"); err != nil {
 		return response{}, err
 	} else if text != "" {
@@ -126,10 +114,10 @@ func acceptTierLoss(c *call) (response, error) {
 	case body.Shard < 0 || body.Shard >= len(t.Partitions):
 		return response{}, badRequest("shard must be from 0 to %d", len(t.Partitions)-1)
 	}
-	return c.pollTierCheck(t, TierCheckRequest{Shard: t.Shard(int32(body.Shard)), ID: body.ID, Accept: body.Lost})
+	return c.pollTierCheck(t, health.TierCheckRequest{Shard: t.Shard(int32(body.Shard)), ID: body.ID, Accept: body.Lost})
 }
 
-func (c *call) pollTierCheck(t *metadata.Topic, req TierCheckRequest) (response, error) {
+func (c *call) pollTierCheck(t *metadata.Topic, req health.TierCheckRequest) (response, error) {
 	switch {
 	case len(req.ID) > maxCheckIDBytes:
 		return response{}, badRequest("id must not exceed %d bytes", maxCheckIDBytes)

@@ -6,18 +6,9 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
-	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/admin/health"
 	"github.com/felixlog/felix/internal/units"
 )
-
-// TierReport summarizes one node's problems of one kind with tiered storage.
-type TierReport struct {
-	Kind         apitypes.TierProblemKind
-	Shards       int64
-	WaitingBytes int64       // due for upload in those shards
-	Example      ids.ShardID // one of them, or zero
-	Cause        string
-}
 
 const diskGrows = "the disks grow, because nothing is deleted locally until it is uploaded; "
 
@@ -84,9 +75,9 @@ func (h *healthView) tierProblems() (problems []apitypes.TierProblem) {
 	storeUnusable := false
 	for _, advice := range tierAdvice {
 		p := apitypes.TierProblem{Kind: advice.kind, Remedy: advice.remedy}
-		var example TierReport
+		var example health.TierReport
 		for _, node := range h.reports {
-			i := slices.IndexFunc(node.Tier, func(r TierReport) bool { return r.Kind == advice.kind })
+			i := slices.IndexFunc(node.Tier, func(r health.TierReport) bool { return r.Kind == advice.kind })
 			if i < 0 {
 				continue
 			}
@@ -110,7 +101,7 @@ func (h *healthView) tierProblems() (problems []apitypes.TierProblem) {
 }
 
 // describeTierProblem returns the part of a description that follows the summary.
-func (h *healthView) describeTierProblem(p *apitypes.TierProblem, example TierReport) string {
+func (h *healthView) describeTierProblem(p *apitypes.TierProblem, example health.TierReport) string {
 	const maxNames = 3
 	text := " on " + strings.Join(p.Nodes[:min(len(p.Nodes), maxNames)], ", ")
 	if more := len(p.Nodes) - maxNames; more > 0 {

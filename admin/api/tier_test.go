@@ -6,16 +6,17 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/admin/health"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 func TestTierRoutesPassTheirParametersAndReturnTheResult(t *testing.T) {
-	var got TierCheckRequest
+	var got health.TierCheckRequest
 	var takeoverErr error
 	r := newFixture(t, func(o *Options) {
-		o.CheckTier = func(_ context.Context, req TierCheckRequest) (apitypes.TierCheck, error) {
+		o.CheckTier = func(_ context.Context, req health.TierCheckRequest) (apitypes.TierCheck, error) {
 			if got = req; req.ID == "down" {
 				return apitypes.TierCheck{}, errcode.New(errcode.NotReady, "no leader")
 			}
@@ -36,14 +37,14 @@ func TestTierRoutesPassTheirParametersAndReturnTheResult(t *testing.T) {
 	}}})
 	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, nsPath+"/streams/s/tier/check?shard=1&read_all=true&id=a", admin, ""),
 		`{"done":true,"objects":3,"size_bytes":100,"unlisted_objects":0}`)
-	if want := (TierCheckRequest{Shard: topic.Shard(1), ReadAll: true, ID: "a"}); got != want {
+	if want := (health.TierCheckRequest{Shard: topic.Shard(1), ReadAll: true, ID: "a"}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 
 	const accept = nsPath + "/streams/s/tier/accept-loss"
 	r.expect(http.StatusBadRequest, http.MethodPost, accept, admin, `{"partition":1,"lost":{"start_offset":3,"end_offset":5}}`)
 	r.expect(http.StatusOK, http.MethodPost, accept, admin, `{"shard":1,"lost":{"start_offset":3,"end_offset":5}}`)
-	if want := (TierCheckRequest{Shard: topic.Shard(1), Accept: apitypes.OffsetRange{Start: 3, End: 5}}); got != want {
+	if want := (health.TierCheckRequest{Shard: topic.Shard(1), Accept: apitypes.OffsetRange{Start: 3, End: 5}}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	r.expect(http.StatusServiceUnavailable, http.MethodPost, accept, admin, `{"id":"down","lost":{"start_offset":3,"end_offset":5}}`)

@@ -102,14 +102,13 @@ func patchTopicConfigs(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	item, err := c.proposeItem(cmd)
-	if err != nil {
+	if t, err = c.patchTopic(t, cmd); err != nil {
 		return response{}, err
 	}
-	if c.deniedConfigs(item.Topic) {
+	if c.deniedConfigs(t) {
 		return ok(apitypes.TopicConfigs{Effective: map[string]string{}}), nil
 	}
-	return ok(topicConfigsOf(item.Topic)), nil
+	return ok(topicConfigsOf(t)), nil
 }
 
 func (c *call) configsCommand(t *metadata.Topic, req *apitypes.TopicConfigsPatch) (metadata.Command, error) {

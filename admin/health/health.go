@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller"
@@ -22,7 +21,7 @@ import (
 
 const reportTimeout = 2 * time.Second
 
-var reportMethod = rpc.NewMethod[rpc.Empty, api.NodeReport]("Health.Report", rpc.Control)
+var reportMethod = rpc.NewMethod[rpc.Empty, NodeReport]("Health.Report", rpc.Control)
 
 // Node holds the components whose state makes up a node's health.
 type Node struct {
@@ -49,12 +48,12 @@ type Node struct {
 
 	// Certificates is optional. Its problems affect status but no probe, because a restart does not renew a certificate.
 	Certificates func() (problems, notices []string)
-	Authorities  func() string // see api.NodeReport; set together with Certificates
+	Authorities  func() string // see NodeReport; set together with Certificates
 }
 
 // Serve lets every node ask about this node's health.
 func (n *Node) Serve(e *rpc.Endpoint) (stop func()) {
-	stopReports := reportMethod.Handle(e, func(ctx context.Context, _ ids.NodeID, _ rpc.Empty) (api.NodeReport, error) {
+	stopReports := reportMethod.Handle(e, func(ctx context.Context, _ ids.NodeID, _ rpc.Empty) (NodeReport, error) {
 		return n.report(ctx), nil
 	})
 	stopAccounts := accountsMethod.Handle(e, n.accounts)
@@ -115,9 +114,9 @@ func (n *Node) Problem() string {
 	}
 }
 
-func (n *Node) report(ctx context.Context) api.NodeReport {
+func (n *Node) report(ctx context.Context) NodeReport {
 	leadership, _ := n.Controller.Leadership()
-	r := api.NodeReport{
+	r := NodeReport{
 		Node: n.ID, Responding: true, Version: n.Version,
 		Controller: n.IsController, ControllerLeader: leadership.Local,
 	}
@@ -189,7 +188,7 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 	n.addOpeningFollowers(&r)
 	for _, s := range n.Broker.Status().Replicas() {
 		if s.Reason != "" && !s.ChangingLeader {
-			r.Replicas = append(r.Replicas, api.ReplicaReport{Shard: s.Shard, Broker: self.Broker, Problem: s.Reason})
+			r.Replicas = append(r.Replicas, ReplicaReport{Shard: s.Shard, Broker: self.Broker, Problem: s.Reason})
 		}
 		if s.MoveStalled {
 			r.StalledMoves = append(r.StalledMoves, s.Shard)
@@ -197,7 +196,7 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 		for _, f := range s.Followers {
 			if f.Lag > 0 || f.Reason != "" {
 				r.Replicas = append(r.Replicas,
-					api.ReplicaReport{Shard: s.Shard, Broker: f.Broker, Lag: f.Lag, Problem: f.Reason})
+					ReplicaReport{Shard: s.Shard, Broker: f.Broker, Lag: f.Lag, Problem: f.Reason})
 			}
 		}
 	}
@@ -206,19 +205,19 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 
 // addOpeningFollowers adds this broker's followers that are opening their logs. Their leaders cannot tell that from a
 // fault.
-func (n *Node) addOpeningFollowers(r *api.NodeReport) {
+func (n *Node) addOpeningFollowers(r *NodeReport) {
 	self, unready := n.Broker.Self(), n.Broker.Status().Unready()
 	image := n.Controller.Image() // at least as new as those replicas, so it has their partitions
 	for id, u := range unready {
 		t := image.TopicByID(id.Topic)
 		if t != nil && u.Reason == broker.ReasonOpening && t.Partitions[id.Partition].Leader != self {
-			r.Replicas = append(r.Replicas, api.ReplicaReport{Shard: id, Broker: self, Problem: string(u.Reason)})
+			r.Replicas = append(r.Replicas, ReplicaReport{Shard: id, Broker: self, Problem: string(u.Reason)})
 		}
 	}
 }
 
 // addStorage adds the faults of this broker's logs, and the extents of those that an operator may have to give up.
-func (n *Node) addStorage(r *api.NodeReport, self ids.BrokerID) {
+func (n *Node) addStorage(r *NodeReport, self ids.BrokerID) {
 	for _, f := range n.Broker.Faults().List() {
 		d := n.Broker.Status().Diagnose(f)
 		problem := f.Fault.String()
@@ -227,16 +226,16 @@ func (n *Node) addStorage(r *api.NodeReport, self ids.BrokerID) {
 		} else if n.Broker.Faults().AheadOfMetadata(f.Shard) {
 			problem = "later_epoch"
 		}
-		r.Faults = append(r.Faults, api.ReplicaReport{
+		r.Faults = append(r.Faults, ReplicaReport{
 			Shard: f.Shard, Broker: self, Problem: problem, Missing: d.Missing, Unrepairable: d.Unrepairable,
 			LastCopy: d.LastCopy,
 		})
 		if d.Missing && f.Shard.Kind == ids.RecordLog {
-			r.Extents = append(r.Extents, api.LogExtent{Shard: f.Shard, Epoch: ids.NoEpoch, FormerEnd: d.SyncedEnd})
+			r.Extents = append(r.Extents, LogExtent{Shard: f.Shard, Epoch: ids.NoEpoch, FormerEnd: d.SyncedEnd})
 		}
 	}
 	for id, b := range n.Broker.Status().OfflineBounds(n.Controller.Image()) {
-		r.Extents = append(r.Extents, api.LogExtent{Shard: id, Epoch: b.Epoch, End: b.End})
+		r.Extents = append(r.Extents, LogExtent{Shard: id, Epoch: b.Epoch, End: b.End})
 	}
 }
 
@@ -257,7 +256,7 @@ func (c Cluster) controllers() []controller.Member {
 }
 
 // Reports asks all brokers and controllers about their health. It does not need a controller majority.
-func (c Cluster) Reports(ctx context.Context) []api.NodeReport {
+func (c Cluster) Reports(ctx context.Context) []NodeReport {
 	controllers := c.controllers()
 	reports := c.collect(ctx, c.targets(controllers))
 	for i, r := range reports {
@@ -286,15 +285,15 @@ func (c Cluster) targets(controllers []controller.Member) (nodes []rpc.Target) {
 }
 
 // collect returns one report for each node, ordered by ID. That of a node that does not respond has only its ID.
-func (c Cluster) collect(ctx context.Context, nodes []rpc.Target) (reports []api.NodeReport) {
+func (c Cluster) collect(ctx context.Context, nodes []rpc.Target) (reports []NodeReport) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	for r := range reportMethod.Broadcast(ctx, c.RPC, nodes, rpc.Empty{}) {
 		if r.Err != nil || r.Value.Node != r.From.ID {
-			r.Value = api.NodeReport{Node: r.From.ID}
+			r.Value = NodeReport{Node: r.From.ID}
 		}
 		reports = append(reports, r.Value)
 	}
-	slices.SortFunc(reports, func(a, b api.NodeReport) int { return cmp.Compare(a.Node, b.Node) })
+	slices.SortFunc(reports, func(a, b NodeReport) int { return cmp.Compare(a.Node, b.Node) })
 	return reports
 }

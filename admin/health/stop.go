@@ -9,7 +9,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
@@ -79,7 +78,7 @@ func (g *StopGate) update(stopping bool, obstacle string) {
 }
 
 // addTo adds the gate's state to the node's report.
-func (g *StopGate) addTo(r *api.NodeReport) {
+func (g *StopGate) addTo(r *NodeReport) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	r.StopRequested, r.Stopping = g.requested, g.stopping
@@ -97,10 +96,10 @@ type stopCheck struct {
 	othersSilent bool   // one of them does not respond, and has not announced its stop
 }
 
-func checkStop(image *metadata.Image, reports []api.NodeReport, self ids.NodeID) (check stopCheck) {
-	isController := slices.ContainsFunc(reports, func(r api.NodeReport) bool { return r.Node == self && r.Controller })
+func checkStop(image *metadata.Image, reports []NodeReport, self ids.NodeID) (check stopCheck) {
+	isController := slices.ContainsFunc(reports, func(r NodeReport) bool { return r.Node == self && r.Controller })
 	_, isBroker := image.NodeByID(self)
-	peers := api.ReplicaPeers(image, reports, self)
+	peers := replicaPeers(image, reports, self)
 	for _, r := range reports {
 		n, bothBrokers := image.NodeByID(r.Node)
 		bothBrokers = bothBrokers && isBroker && image.Copies(n.Broker) > 0

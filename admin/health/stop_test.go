@@ -3,7 +3,6 @@ package health
 import (
 	"testing"
 
-	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -25,24 +24,24 @@ func TestStopWaitsOnlyForNodesThatShareAMajority(t *testing.T) {
 	}
 	image := b.Build(1)
 	const outOfSync = "b has replicas that are out of sync"
-	halted := []api.ReplicaReport{{Shard: topic.Shard(0), Broker: 2, Problem: "disk_failing"}}
+	halted := []ReplicaReport{{Shard: topic.Shard(0), Broker: 2, Problem: "disk_failing"}}
 	for name, c := range map[string]struct {
 		self   ids.NodeID
-		change func(r []api.NodeReport)
+		change func(r []NodeReport)
 		want   string
 	}{
-		"healthy":                {"a", func([]api.NodeReport) {}, ""},
-		"peer down":              {"a", func(r []api.NodeReport) { r[1].Responding = false }, "b is down"},
-		"peer's disk full":       {"a", func(r []api.NodeReport) { r[1].DiskFull = true }, outOfSync},
-		"peer halted":            {"a", func(r []api.NodeReport) { r[0].Replicas = halted }, outOfSync},
-		"both disks full":        {"a", func(r []api.NodeReport) { r[0].DiskFull, r[1].DiskFull = true, true }, ""},
-		"unrelated broker down":  {"a", func(r []api.NodeReport) { r[2].Responding = false }, ""},
-		"only a controller down": {"a", func(r []api.NodeReport) { r[5].Responding = false }, ""},
-		"other controller down":  {"x", func(r []api.NodeReport) { r[5].Responding = false }, "y is down"},
+		"healthy":                {"a", func([]NodeReport) {}, ""},
+		"peer down":              {"a", func(r []NodeReport) { r[1].Responding = false }, "b is down"},
+		"peer's disk full":       {"a", func(r []NodeReport) { r[1].DiskFull = true }, outOfSync},
+		"peer halted":            {"a", func(r []NodeReport) { r[0].Replicas = halted }, outOfSync},
+		"both disks full":        {"a", func(r []NodeReport) { r[0].DiskFull, r[1].DiskFull = true, true }, ""},
+		"unrelated broker down":  {"a", func(r []NodeReport) { r[2].Responding = false }, ""},
+		"only a controller down": {"a", func(r []NodeReport) { r[5].Responding = false }, ""},
+		"other controller down":  {"x", func(r []NodeReport) { r[5].Responding = false }, "y is down"},
 	} {
-		var reports []api.NodeReport
+		var reports []NodeReport
 		for _, id := range []ids.NodeID{"a", "b", "c", "d", "x", "y"} {
-			reports = append(reports, api.NodeReport{Node: id, Responding: true, Controller: id >= "x"})
+			reports = append(reports, NodeReport{Node: id, Responding: true, Controller: id >= "x"})
 		}
 		c.change(reports)
 		if got := checkStop(image, reports, c.self).obstacle; got != c.want {

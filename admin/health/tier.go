@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
@@ -21,7 +20,7 @@ const (
 
 // tierReports returns one report for each kind of problem in st, so their size does not depend on the number of shards.
 // store is what the node has reported to the controller.
-func tierReports(st tier.Status, store metadata.TierStore) []api.TierReport {
+func tierReports(st tier.Status, store metadata.TierStore) []TierReport {
 	s := tierSummary{uploads: map[ids.ShardID]tier.ShardStatus{}, counted: map[ids.ShardID]bool{}}
 	for _, shard := range st.Shards {
 		s.uploads[shard.Shard] = shard
@@ -107,7 +106,7 @@ func nodeProblem(st tier.Status, store metadata.TierStore) (_ apitypes.TierProbl
 type tierSummary struct {
 	uploads map[ids.ShardID]tier.ShardStatus
 	counted map[ids.ShardID]bool
-	reports []api.TierReport
+	reports []TierReport
 }
 
 // add records a problem of a shard, unless it has one already. A zero ID stands for the whole node.
@@ -115,9 +114,9 @@ func (s *tierSummary) add(kind apitypes.TierProblemKind, id ids.ShardID, cause s
 	if s.counted[id] {
 		return
 	}
-	i := slices.IndexFunc(s.reports, func(r api.TierReport) bool { return r.Kind == kind })
+	i := slices.IndexFunc(s.reports, func(r TierReport) bool { return r.Kind == kind })
 	if i < 0 {
-		i, s.reports = len(s.reports), append(s.reports, api.TierReport{Kind: kind, Cause: cause})
+		i, s.reports = len(s.reports), append(s.reports, TierReport{Kind: kind, Cause: cause})
 	}
 	if id == (ids.ShardID{}) {
 		return

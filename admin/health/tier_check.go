@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -25,8 +24,8 @@ const (
 )
 
 var (
-	checkTierMethod      = rpc.NewMethod[api.TierCheckRequest, apitypes.TierCheck]("Health.CheckTier", rpc.Control)
-	acceptTierLossMethod = rpc.NewMethod[api.TierCheckRequest, apitypes.TierCheck]("Health.AcceptTierLoss", rpc.Control)
+	checkTierMethod      = rpc.NewMethod[TierCheckRequest, apitypes.TierCheck]("Health.CheckTier", rpc.Control)
+	acceptTierLossMethod = rpc.NewMethod[TierCheckRequest, apitypes.TierCheck]("Health.AcceptTierLoss", rpc.Control)
 	takeOverTierMethod   = rpc.NewMethod[apitypes.TierTakeoverRequest, apitypes.TierTakeover](
 		"Health.TakeOverTier", rpc.Control,
 	)
@@ -39,7 +38,7 @@ type tierChecker struct {
 	wg      sync.WaitGroup
 
 	mu     sync.Mutex
-	checks map[api.TierCheckRequest]*tierCheck
+	checks map[TierCheckRequest]*tierCheck
 }
 
 type tierCheck struct {
@@ -57,10 +56,10 @@ func (n *Node) serveTierChecks(e *rpc.Endpoint) (stop func()) {
 		return func() {}
 	}
 	c := &tierChecker{
-		image: n.Controller.Image, service: n.Broker.Tier(), checks: map[api.TierCheckRequest]*tierCheck{},
+		image: n.Controller.Image, service: n.Broker.Tier(), checks: map[TierCheckRequest]*tierCheck{},
 	}
 	stopChecks := checkTierMethod.Handle(e,
-		func(ctx context.Context, from ids.NodeID, req api.TierCheckRequest) (apitypes.TierCheck, error) {
+		func(ctx context.Context, from ids.NodeID, req TierCheckRequest) (apitypes.TierCheck, error) {
 			req.Accept = apitypes.OffsetRange{} // any broker may call this method
 			return c.poll(ctx, from, req)
 		})
@@ -75,7 +74,7 @@ func (n *Node) serveTierChecks(e *rpc.Endpoint) (stop func()) {
 }
 
 // poll starts the check if necessary, and waits a short time for its result. A result is returned only once.
-func (c *tierChecker) poll(ctx context.Context, _ ids.NodeID, req api.TierCheckRequest) (apitypes.TierCheck, error) {
+func (c *tierChecker) poll(ctx context.Context, _ ids.NodeID, req TierCheckRequest) (apitypes.TierCheck, error) {
 	// A node that lacks the topic would find no objects, and report it as intact.
 	t := c.image().TopicByID(req.Shard.Topic)
 	if t == nil || !t.Tiered() {
@@ -128,7 +127,7 @@ func (c *tierChecker) takeOver(
 }
 
 // findOrStart returns nil if the tenant has too many checks.
-func (c *tierChecker) findOrStart(ctx context.Context, tenant string, req api.TierCheckRequest) *tierCheck {
+func (c *tierChecker) findOrStart(ctx context.Context, tenant string, req TierCheckRequest) *tierCheck {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if check := c.checks[req]; check != nil {
@@ -161,7 +160,7 @@ func (c *tierChecker) findOrStart(ctx context.Context, tenant string, req api.Ti
 	return check
 }
 
-func (c *tierChecker) remove(req api.TierCheckRequest, check *tierCheck) {
+func (c *tierChecker) remove(req TierCheckRequest, check *tierCheck) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	check.idle.Stop()
@@ -184,7 +183,7 @@ func (c *tierChecker) close() {
 
 // CheckTier implements api.Options.CheckTier. It prefers the shard's leader, which has the latest manifest. If the
 // choice of broker changes between two requests, the check starts again.
-func (c Cluster) CheckTier(ctx context.Context, req api.TierCheckRequest) (apitypes.TierCheck, error) {
+func (c Cluster) CheckTier(ctx context.Context, req TierCheckRequest) (apitypes.TierCheck, error) {
 	image := c.Image()
 	candidates := image.Nodes()
 	if t := image.TopicByID(req.Shard.Topic); t != nil && int(req.Shard.Partition) < len(t.Partitions) {

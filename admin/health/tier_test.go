@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
@@ -25,7 +24,7 @@ func TestOutageOfManyShardsIsOneReport(t *testing.T) {
 		st.Problems = append(st.Problems,
 			tier.Problem{Op: tier.OpAudit, Shard: id}, tier.Problem{Op: tier.OpUpload, Shard: id})
 	}
-	want := []api.TierReport{
+	want := []TierReport{
 		{Kind: apitypes.TierUnreachable, Shards: 5000, WaitingBytes: 50_000, Example: tieredShard(0), Cause: "refused"},
 	}
 	if got := tierReports(st, metadata.TierStore{ID: "s"}); !slices.Equal(got, want) {

@@ -30,20 +30,21 @@ var allowedImports = map[string][]string{
 	},
 
 	"admin/api": {
-		"admin/api/apitypes", "admin/backup", "admin/kafka", "queue/queuetypes", "controller", "metadata", "auth",
+		"admin/api/apitypes", "admin/action", "admin/health", "admin/backup", "admin/kafka", "queue/queuetypes",
+		"controller", "metadata", "auth",
 	},
 	"admin/backup/archive": {
 		"admin/backup", "txn", "broker", "broker/route/leader", "replica", "log", "log/recordbatch", "controller",
 		"metadata",
 	},
-	"admin/health": {"admin/api", "admin/api/apitypes", "broker", "tier", "controller", "metadata"},
+	"admin/health": {"admin/api/apitypes", "broker", "tier", "controller", "metadata"},
 	"admin/release": {
 		"admin/api/apitypes", "groups", "queue", "txn", "broker", "broker/route/leader", "metadata",
 	},
 	"admin/console/brokers": {"admin/console", "admin/kafka", "client", "metadata"},
 	"admin/action": {
-		"admin/api", "admin/api/apitypes", "queue/service", "queue/queuetypes", "broker", "broker/route/leader",
-		"log/recordbatch",
+		"admin/api/apitypes", "admin/kafka", "queue/service", "queue/queuetypes", "broker", "broker/route/leader",
+		"log/recordbatch", "controller", "metadata", "auth",
 	},
 	// The console is a client of the front ends, so it cannot bypass their authorization.
 	"admin/console": {

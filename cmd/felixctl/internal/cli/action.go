@@ -10,47 +10,53 @@ import (
 	"github.com/felixlog/felix/auth"
 )
 
-// Action is a destructive action that the control API previews and guards. A command that gets no preview acts through
-// its own listener instead, which knows less about the effect.
+// Action is a destructive action that the control API previews and guards.
 type Action struct {
 	app     *App
-	control *ControlClient // nil if the settings lead to no control API
+	control *ControlClient
 	path    string
-
-	// NoListener means that the command can act only through the control API, as whoever that knows.
-	NoListener bool
-	rejection  error // of a preview that was not served
-	// Unavailable is why a configured control API has not served the preview.
-	Unavailable error
 }
 
-// NewAction returns the action at path. control may be nil.
-func (a *App) NewAction(control *ControlClient, path func(*ControlClient) string) *Action {
-	action := &Action{app: a, control: control, rejection: a.controlProblem, Unavailable: a.controlProblem}
-	if control != nil {
-		action.path = path(control)
-	}
-	return action
+// NewAction returns the action at path.
+func (a *App) NewAction(control *ControlClient, path string) *Action {
+	return &Action{a, control, path}
 }
 
-// WithActionClient calls work with a client for the control API, which is nil if the settings lead to none, or
-// are faulty. The actions that work creates then know the reason.
-func (a *App) WithActionClient(work func(*ControlClient) error) error {
+// ErrOtherUser means that the control API cannot act for a command, because it would do so as another user.
+var ErrOtherUser = RejectedErrorf("the control API's credential is not that of the listener's user")
+
+// WithActionClient calls work with a client for the control API of the command's cluster. If there is none, or if its
+// credential is another user's, it calls orElse with nil or ErrOtherUser. No failure of the API leads to orElse.
+func (a *App) WithActionClient(ctx context.Context, work func(*ControlClient) error, orElse func(error) error) error {
 	if a.Control == nil {
-		return work(nil)
+		return orElse(nil)
 	}
 	c, err := a.Control.NewControlClient()
-	if a.controlProblem = err; err != nil {
-		return work(nil)
+	if err != nil {
+		return err
 	}
 	defer c.Close()
+	same, err := a.sharesIdentity(ctx, c)
+	switch {
+	case err != nil:
+		return err
+	case !same: // with another token, an action could reach the topic of another tenant
+		return orElse(ErrOtherUser)
+	}
 	return work(c)
 }
 
+// WarnOfNoPreview is for a command that uses only Kafka's protocol. cause is what WithActionClient has reported.
+func (a *App) WarnOfNoPreview(cause error) {
+	if cause != nil {
+		a.Warnf("cannot count the unfinished jobs that this may delete: %v", cause)
+	}
+}
+
 // sharesIdentity reports whether c acts as the principal that the command uses on its own listener.
-func (a *App) sharesIdentity(ctx context.Context, c *ControlClient) bool {
+func (a *App) sharesIdentity(ctx context.Context, c *ControlClient) (bool, error) {
 	if !a.HasCredential(auth.AudienceBroker) {
-		return c.Tenant == cmp.Or(a.Tenant, DevelopmentTenant) // without SASL, the listener chooses the tenant
+		return c.Tenant == cmp.Or(a.Tenant, DevelopmentTenant), nil // without SASL, the listener chooses the tenant
 	}
 	var claims [2]auth.Unverified
 	for i, source := range []struct {
@@ -62,50 +68,23 @@ func (a *App) sharesIdentity(ctx context.Context, c *ControlClient) bool {
 		}
 		tokens, err := source.app.TokenProvider(source.audience)
 		if err != nil {
-			return false
+			return false, err
 		}
 		token, err := tokens.Token(ctx)
 		if err == nil {
 			claims[i], err = auth.ParseUnverified(token)
 		}
 		if err != nil {
-			return false
+			return false, err
 		}
 	}
-	return claims[0].Tenant == claims[1].Tenant && claims[0].Principal == claims[1].Principal
+	return claims[0].Tenant == claims[1].Tenant && claims[0].Principal == claims[1].Principal, nil
 }
 
-// Preview sends the dry run of req. It reports false if the command must use its own listener.
-func (x *Action) Preview(ctx context.Context, req, out any) (served bool, _ error) {
-	if x.control == nil {
-		return false, nil
-	}
-	// With another token, an action could reach the topic of another tenant.
-	if !x.NoListener && !x.app.sharesIdentity(ctx, x.control) {
-		x.rejection = RejectedErrorf("the control API's credential is not that of the listener's user")
-		x.Unavailable = x.rejection
-		return false, nil
-	}
-	err := x.control.Do(ctx, http.MethodPost, x.path+"?dry_run=true", req, out)
-	e, responded := errors.AsType[*APIError](err)
-	switch {
-	case err == nil, ctx.Err() != nil:
-		return true, err
-	case !responded:
-		x.Unavailable = err
-	case e.Status == http.StatusForbidden && x.NoListener:
-		// The action is denied too. With a listener, the user may have a token that allows more.
-	case e.Status == http.StatusServiceUnavailable, e.Status == http.StatusForbidden, e.Status == http.StatusUnauthorized:
-		x.Unavailable = e
-	default:
-		return true, err
-	}
-	x.rejection = err
-	return false, nil
+// Preview sends the dry run of req, and decodes the result into out.
+func (x *Action) Preview(ctx context.Context, req, out any) error {
+	return x.control.Do(ctx, http.MethodPost, x.path+"?dry_run=true", req, out)
 }
-
-// Rejection returns the error of a preview that was not served, or else nil.
-func (x *Action) Rejection() error { return x.rejection }
 
 // Confirm shows the warnings of a preview, and asks for confirmation. It fails at once if the action needs --force.
 func (x *Action) Confirm(e *apitypes.Effect, forced bool) error {
@@ -153,13 +132,4 @@ func (x *Action) Run(ctx context.Context, req, out any) error {
 		return RejectedErrorf("%s, or pass --force", EscapeUnprintable(e.Message))
 	}
 	return err
-}
-
-// UnknownJobs returns a clause for the question of a command without a preview. It is empty unless the server may have
-// queues that a preview would have counted.
-func (x *Action) UnknownJobs() string {
-	if x.Unavailable == nil {
-		return ""
-	}
-	return ", including an unknown number of unfinished jobs (" + x.Unavailable.Error() + ")"
 }

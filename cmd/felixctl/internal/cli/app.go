@@ -38,13 +38,12 @@ type App struct {
 	contextHint     string          // names the selected context in errors, if the addresses come from it
 	addressHint     string          // explains an address that belongs to another listener
 
-	Control     *App // settings for the control API of the command's cluster, or nil if it is unknown
-	ControlOnly bool // a command marked by WithControlFallback must not use the Kafka listener
+	Control      *App   // settings for the control API of the command's cluster, or nil if it is unknown
+	TargetTenant string // --in-tenant
+	ControlOnly  bool   // a command marked by WithControlFallback must not use the Kafka listener
 
 	// Clock measures --timeout for the Kafka listener. It stops while a lookup or a transfer is making progress.
 	Clock pace.Clock
-
-	controlProblem error // see WithActionClient
 }
 
 // WithKafkaTimeout returns a context that expires after --timeout without progress on the Kafka connections.

@@ -182,3 +182,12 @@ func AliasFlags(cmd *cobra.Command, aliases map[string]string) {
 		return next(f, cmp.Or(aliases[name], name))
 	})
 }
+
+// Nest adds commands to parent, although they use another server, and returns parent.
+func Nest(parent *cobra.Command, s ServerKind, commands ...*cobra.Command) *cobra.Command {
+	for _, cmd := range ForServer(s, commands...) {
+		cmd.GroupID = "" // only the root command has help groups
+		parent.AddCommand(cmd)
+	}
+	return parent
+}

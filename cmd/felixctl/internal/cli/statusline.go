@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -42,4 +43,10 @@ func (l *StatusLine) Close() {
 	if l.print(); l.app.Proc.ErrTerminal && l.printed != "" {
 		l.app.writeStderr("")
 	}
+}
+
+// ProgressBar draws the share that done has of total, which must be positive.
+func ProgressBar(done, total int) string {
+	const width = 20
+	return fmt.Sprintf("[%-*s]", width, strings.Repeat("#", width*done/total))
 }

@@ -68,10 +68,6 @@ func TestConfirmedCommandLeavesARecreatedTopicAlone(t *testing.T) {
 			run(cli.ExitOK, "queue ls -o json", `"lag": 3`)
 		}
 	}
-	for _, line := range []string{"queue seek t g latest", "queue delete t g"} {
-		confirmAfter(t, recreate, cli.ExitRejected, line+" --force --brokers="+s.Addrs().Native, s.configFlag(), "created again")
-		run(cli.ExitOK, "queue ls -o json", `"lag": 3`)
-	}
 	confirmAfter(t, func() {}, cli.ExitOK, onTopics[0], s.brokersFlag(), "trimmed")
 }
 
@@ -109,19 +105,16 @@ func TestConfirmedSeekKeepsTheJobsThatArriveDuringTheQuestion(t *testing.T) {
 	run(cli.ExitUsage, "queue seek t g earliest --force", "delivering up to 2 finished jobs again")
 }
 
-func TestQueueCommandsNeedForceWithoutTheControlAPI(t *testing.T) {
+func TestQueueCommandsRequireTheControlAPI(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
 	run, native := runner(t, s.configFlag()), runner(t, s.configFlag(), "--brokers="+s.Addrs().Native)
 	run(cli.ExitOK, "topic create t --partitions 2")
 	run(cli.ExitOK, "produce t a --partition 1")
 	run(cli.ExitOK, "queue seek t g earliest --yes")
-	native(cli.ExitRejected, "queue seek t g latest --yes", "requires the control API", "--force")
-	native(cli.ExitRejected, "queue delete t g --yes", "--force")
-	native(cli.ExitOK, "queue seek t g latest 1:0 --yes --force")
+	native(cli.ExitRejected, "queue seek t g latest --yes --force", "requires the control API", "--controlplane-url")
+	native(cli.ExitRejected, "queue delete t g --yes --force", "requires the control API")
 	run(cli.ExitOK, "queue ls -o json", `"lag": 1`)
-	native(cli.ExitOK, "queue delete t g --yes --force")
-	run(cli.ExitNotFound, "queue poll t g", "was deleted")
 }
 
 func TestActionNeverUsesTheControlTokenOfAnotherPrincipal(t *testing.T) {
@@ -132,7 +125,7 @@ func TestActionNeverUsesTheControlTokenOfAnotherPrincipal(t *testing.T) {
 	run(cli.ExitOK, "queue seek t g earliest --yes")
 	reader := mintToken(t, s.devDir(), func(c *auth.Claims) { c.Audience = auth.AudienceBroker },
 		"stream.subscribe:stream:default/default/t")
-	run(cli.ExitRejected, "queue delete t g --yes --token="+reader, "requires permission")
+	run(cli.ExitRejected, "queue delete t g --yes --token="+reader, "not that of the listener's user")
 	run(cli.ExitOK, "queue describe t g")
 }
 
@@ -146,7 +139,7 @@ func TestDeletionOfAnEmptyTopicSparesRecordsThatArriveDuringTheQuestion(t *testi
 	confirmAfter(t, produce, cli.ExitOK, "topic delete t", s.configFlag(), "(1 record)")
 }
 
-func TestCommandAsksAboutJobsIfItsControlTokenGetsNoPreview(t *testing.T) {
+func TestCommandStopsIfTheControlAPIRejectsItsPreview(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
 	run := runner(t, s.configFlag())
@@ -164,14 +157,18 @@ func TestCommandAsksAboutJobsIfItsControlTokenGetsNoPreview(t *testing.T) {
 	testutil.Must(t, err)
 	narrower := mintToken(t, s.devDir(), func(c *auth.Claims) { c.Principal = claims.Principal },
 		"stream.subscribe:stream:default/default/t")
-	for _, token := range []string{other, narrower, signed + other[strings.LastIndexByte(other, '.'):]} {
-		testutil.Must(t, os.WriteFile(string(path), []byte(token), 0o600))
-		for _, line := range []string{"topic set t -c retention.ms=1000", "topic trim t --before end", "topic delete t"} {
-			run(cli.ExitUsage, line, "unknown number of unfinished jobs")
-		}
-		run(cli.ExitOK, "topic set t -c retention.ms=6000 -c retention.bytes=-1")
+	lines := []string{
+		"topic set t -c retention.ms=1000", "topic trim t --before end", "topic delete t", "queue seek t g latest --force",
+		"queue delete t g --force", "group delete g --force", "cluster config set log.retention.ms=1",
 	}
-	testutil.Must(t, os.Remove(string(path)))
-	run(cli.ExitRejected, "queue seek t g earliest --yes", "controlplane-token-file", "--force")
-	run(cli.ExitOK, "queue seek t g earliest --yes --force", "cannot count the affected jobs", "controlplane-token-file")
+	for _, token := range []string{narrower, signed + other[strings.LastIndexByte(other, '.'):]} {
+		testutil.Must(t, os.WriteFile(string(path), []byte(token), 0o600))
+		for _, line := range lines {
+			run(cli.ExitRejected, line+" --yes")
+		}
+	}
+	testutil.Must(t, os.WriteFile(string(path), []byte(other), 0o600))
+	run(cli.ExitUsage, "topic delete t", "cannot count the unfinished jobs", "not that of the listener's user")
+	testutil.Must(t, os.WriteFile(string(path), own, 0o600))
+	run(cli.ExitOK, "queue ls -o json", `"lag": 1`)
 }

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
-	"github.com/felixlog/felix/cmd/felixctl/internal/admincmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/cmd/felixctl/internal/tenantcmd"
 )
 
 func TestTenantsAndNamespaces(t *testing.T) {
@@ -47,15 +47,15 @@ func TestTenantsAndNamespaces(t *testing.T) {
 
 func TestSigningKeys(t *testing.T) {
 	c, _ := startDevNode(t)
-	before := decode[[]admincmd.KeyRow](t, expectRun(t, cli.ExitOK, "", []string{"key", "ls", "--json", c}))
+	before := decode[[]tenantcmd.KeyRow](t, expectRun(t, cli.ExitOK, "", []string{"key", "ls", "--json", c}))
 	if len(before) != 1 || before[0].State != "signing" {
 		t.Fatalf("got %+v", before)
 	}
-	result := decode[admincmd.KeyRow](t, expectRun(t, cli.ExitOK, "", []string{"key", "create", "--json", c}))
+	result := decode[tenantcmd.KeyRow](t, expectRun(t, cli.ExitOK, "", []string{"key", "create", "--json", c}))
 	expectRun(t, cli.ExitOK, "", []string{"__complete", "key", "activate", c, ""}, result.ID)
 	expectRun(t, cli.ExitOK, "", []string{"key", "activate", result.ID, c}, "activated signing key")
 	expectRun(t, cli.ExitOK, "", []string{"key", "ls", c}, "KEY", result.ID, before[0].ID)
-	if got := decode[[]admincmd.KeyRow](t, expectRun(t, cli.ExitOK, "", []string{"key", "ls", "--json", c})); got[0] != (admincmd.KeyRow{ID: result.ID, State: "signing"}) || got[1] != (admincmd.KeyRow{ID: before[0].ID, State: "verifying"}) {
+	if got := decode[[]tenantcmd.KeyRow](t, expectRun(t, cli.ExitOK, "", []string{"key", "ls", "--json", c})); got[0] != (tenantcmd.KeyRow{ID: result.ID, State: "signing"}) || got[1] != (tenantcmd.KeyRow{ID: before[0].ID, State: "verifying"}) {
 		t.Errorf("got %+v", got)
 	}
 	expectRun(t, cli.ExitUsage, "", []string{"key", "rm", before[0].ID, c}, "invalidate the tokens it signed",

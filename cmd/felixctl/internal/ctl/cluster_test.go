@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
-	"github.com/felixlog/felix/cmd/felixctl/internal/admincmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/cmd/felixctl/internal/clustercmd"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
@@ -45,7 +45,7 @@ func TestNodesShardsAndStatus(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 	expectRun(t, cli.ExitOK, "", []string{"cluster", "status", c}, "healthy", "1 of 1 live", "under-replicated  0")
-	s := decode[admincmd.ClusterStatus](t, expectRun(t, cli.ExitOK, "", []string{"cluster", "status", "--json", c}))
+	s := decode[clustercmd.ClusterStatus](t, expectRun(t, cli.ExitOK, "", []string{"cluster", "status", "--json", c}))
 	if !s.Healthy || s.Shards.Total != 3 || s.Nodes.Live != 1 {
 		t.Errorf("got %+v", s)
 	}
@@ -95,7 +95,7 @@ func TestUnhealthyCluster(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", append([]string{"cluster", "status"}, flags...), "NOT healthy",
 		"not ready: this member is stopping", "1 of 2 live, down: b",
 		"offline           1", "OFFLINE (leader down); b: unavailable", "restart it", "under-replicated  2", "unplaceable       1", "moves             1", "1 of 2")
-	s := decode[admincmd.ClusterStatus](t,
+	s := decode[clustercmd.ClusterStatus](t,
 		expectRun(t, cli.ExitOK, "", append([]string{"cluster", "status", "--json"}, flags...)))
 	if s.Healthy || s.Shards.Total != 3 || len(s.Shards.Examples) != 2 || s.Moves != 1 {
 		t.Errorf("got %+v", s)

@@ -11,10 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/felixlog/felix/cmd/felixctl/internal/admincmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
-	"github.com/felixlog/felix/cmd/felixctl/internal/nativecmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/kafkaconn"
+	"github.com/felixlog/felix/cmd/felixctl/internal/nativeconn"
 	"github.com/felixlog/felix/cmd/felixctl/internal/schemacmd"
 )
 
@@ -281,9 +280,9 @@ func (a *app) validate(cmd *cobra.Command, c cli.ContextSettings) error {
 		key    string
 		try    func(context.Context, *cli.App) (address, result string, err error)
 	}{
-		{cli.ControlServer, "controlplane_url", admincmd.Probe},
-		{cli.NativeServer, "brokers", nativecmd.Probe},
-		{cli.KafkaServer, "kafka_brokers", kafkacmd.Probe},
+		{cli.ControlServer, "controlplane_url", cli.ProbeControl},
+		{cli.NativeServer, "brokers", nativeconn.Probe},
+		{cli.KafkaServer, "kafka_brokers", kafkaconn.Probe},
 		{cli.RegistryServer, "schema_registry", func(_ context.Context, probe *cli.App) (string, string, error) {
 			return schemacmd.Probe(cmd, probe)
 		}},

@@ -15,7 +15,7 @@ import (
 
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/groupcmd"
 	"github.com/felixlog/felix/server/testcluster"
 )
 
@@ -96,7 +96,7 @@ func consumeAndCommit(t *testing.T, cl *kgo.Client) {
 // committedText returns a group's offsets as space-separated "topic/partition:offset-lag" entries.
 func committedText(t *testing.T, flag, group string) string {
 	t.Helper()
-	info := decode[[]kafkacmd.GroupInfo](t,
+	info := decode[[]groupcmd.GroupInfo](t,
 		expectRun(t, cli.ExitOK, "", []string{"group", "describe", group, "-o", "json", flag}))[0]
 	var out []string
 	for _, o := range info.Offsets {
@@ -129,7 +129,7 @@ func TestGroupLifecycleOnFelix(t *testing.T) {
 	// An active group shows owners and lag, and cannot be reset or deleted.
 	expectRun(t, cli.ExitOK, strings.Repeat("y\n", 4), []string{"produce", "orders", "--partition", "1", b},
 		"4 records")
-	info := decode[[]kafkacmd.GroupInfo](t,
+	info := decode[[]groupcmd.GroupInfo](t,
 		expectRun(t, cli.ExitOK, "", []string{"group", "describe", "billing", "-o", "json", b}))[0]
 	if info.State != "Stable" || info.MemberCount != 1 || len(info.Members) != 1 ||
 		info.Members[0].ClientID != "biller" || info.Coordinator.Port == 0 || info.Protocol == "" {
@@ -281,7 +281,7 @@ func TestStreamsGroupIsDescribedResetAndDeleted(t *testing.T) {
 	run(cli.ExitOK, "topic create refunds -p 1")
 	testcluster.AwaitStreams(t, conn, join, testcluster.HasTasks)
 	run(cli.ExitOK, "group describe totals", "process-a", "queries:7070", "0_0-2")
-	info := decode[[]kafkacmd.GroupInfo](t, run(cli.ExitOK, "group describe totals -o json"))[0]
+	info := decode[[]groupcmd.GroupInfo](t, run(cli.ExitOK, "group describe totals -o json"))[0]
 	if len(info.Offsets) != 4 || info.Offsets[3].Owner != "a" || info.NotReady != "" {
 		t.Errorf("got %+v, want the four partitions of the sources", info)
 	}

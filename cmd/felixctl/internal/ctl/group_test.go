@@ -17,7 +17,7 @@ import (
 
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/groupcmd"
 )
 
 // fakeCluster is a two-broker kfake cluster with the topics orders (3 partitions of 10 records, one second apart from
@@ -153,7 +153,7 @@ func TestGroupDescribe(t *testing.T) {
 	c.commit("billing", map[string]int64{"orders/0": 4, "orders/1": 10, "payments/0": 0})
 	c.join(t.Context(), "billing", "biller", kgo.InstanceID("till-1"))
 
-	infos := decode[[]kafkacmd.GroupInfo](t,
+	infos := decode[[]groupcmd.GroupInfo](t,
 		expectRun(t, cli.ExitOK, "", []string{"group", "describe", "billing", "-o", "json", c.flag}))
 	if len(infos) != 1 {
 		t.Fatalf("got %+v", infos)
@@ -243,7 +243,7 @@ func TestGroupDescribeParts(t *testing.T) {
 func TestNonConsumerGroupShowsAssignmentSize(t *testing.T) {
 	c := newFakeCluster(t)
 	c.join(t.Context(), "sorters", "sorter", kgo.GroupProtocol("sorting"))
-	info := decode[[]kafkacmd.GroupInfo](t,
+	info := decode[[]groupcmd.GroupInfo](t,
 		expectRun(t, cli.ExitOK, "", []string{"group", "describe", "sorters", "-o", "json", c.flag}))[0]
 	if info.ProtocolType != "sorting" || len(info.Members) != 1 || info.Members[0].AssignmentBytes == 0 ||
 		len(info.Members[0].Partitions) != 0 || len(info.Offsets) != 0 {
@@ -257,7 +257,7 @@ func TestKIP848Group(t *testing.T) {
 	c := newFakeCluster(t)
 	ctx := context.WithValue(t.Context(), "opt_in_kafka_next_gen_balancer_beta", true) //nolint:revive,staticcheck // the client looks for this string
 	m := c.join(ctx, "billing", "biller")
-	info := decode[[]kafkacmd.GroupInfo](t,
+	info := decode[[]groupcmd.GroupInfo](t,
 		expectRun(t, cli.ExitOK, "", []string{"group", "describe", "billing", "-o", "json", c.flag}))[0]
 	if info.Type != "consumer" || info.MemberCount != 1 || info.Members[0].ClientID != "biller" ||
 		info.Coordinator.Port == 0 {
@@ -325,7 +325,7 @@ func TestCommittedOffsetsOfDeletedTopic(t *testing.T) {
 				resp.Groups = append(resp.Groups, group)
 				return resp, nil, true
 			})
-			info := decode[[]kafkacmd.GroupInfo](t,
+			info := decode[[]groupcmd.GroupInfo](t,
 				expectRun(t, cli.ExitOK, "", []string{"group", "describe", "idle", "-o", "json", c.flag}))[0]
 			if len(info.Offsets) != 1 || info.Offsets[0].Topic == "" || info.Offsets[0].Error == "" ||
 				info.Offsets[0].End != -1 || *info.TotalLag != -1 {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/cmd/felixctl/internal/nativecmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/topiccmd"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -19,7 +19,7 @@ func TestTopologyInspectAndBench(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "scratch", "--shards", "2", c})
 	expectRun(t, cli.ExitOK, "", []string{"topology", "scratch", c}, "PARTITION  LEADER", "REPLICAS", "active",
 		"BROKER  ADDR")
-	view := decode[nativecmd.TopologyView](t,
+	view := decode[topiccmd.TopologyView](t,
 		expectRun(t, cli.ExitOK, "", []string{"topology", "scratch", "--json", c}))
 	if len(view.Shards) != 2 || view.Shards[1].Leader != "node-1" || view.Shards[1].State != "active" ||
 		len(view.Brokers) != 1 {
@@ -30,7 +30,7 @@ func TestTopologyInspectAndBench(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", []string{"pub", "scratch", "x", "--partition", "0", c})
 	expectRun(t, cli.ExitOK, "", []string{"inspect", "shard", "scratch", c}, "role        leader", "serving     yes",
 		"committed   1")
-	shards := decode[[]nativecmd.ShardView](t,
+	shards := decode[[]topiccmd.ShardView](t,
 		expectRun(t, cli.ExitOK, "", []string{"inspect", "shard", "scratch", "--shard", "1", "--json", c}))
 	if len(shards) != 1 || !shards[0].Serving || *shards[0].Tail != 0 || shards[0].NodeID != "node-1" {
 		t.Errorf("got %+v", shards)
@@ -44,7 +44,7 @@ func TestTopologyInspectAndBench(t *testing.T) {
 			!strings.Contains(got.out, "100 of 100 deliveries of 50 records") {
 			t.Errorf("got %q", got.out)
 		}
-		r := decode[nativecmd.BenchResult](t, expectRun(t, cli.ExitOK, "", append(args, "--json")))
+		r := decode[topiccmd.BenchResult](t, expectRun(t, cli.ExitOK, "", append(args, "--json")))
 		if r.Measured != 50*r.Fanout || r.Lost != 0 || r.P99Ms < r.P50Ms || r.MaxMs < r.P99Ms || r.PerSecond <= 0 {
 			t.Errorf("got %+v", r)
 		}

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+	"github.com/felixlog/felix/cmd/felixctl/internal/topiccmd"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -124,7 +124,7 @@ func TestFailedPartitionIsShown(t *testing.T) {
 	}
 	expectRun(t, cli.ExitUsage, "", []string{"topic", "delete", "orders", s.brokersFlag()},
 		"all records of 1 partition")
-	rows := decode[[]kafkacmd.TopicRow](t,
+	rows := decode[[]topiccmd.TopicRow](t,
 		expectRun(t, cli.ExitOK, "", []string{"topic", "list", "-o", "json", s.brokersFlag()}))
 	if len(rows) != 1 || len(rows[0].Failed) != 1 || rows[0].Failed[0].Partition != 0 ||
 		rows[0].Failed[0].Error == "" || rows[0].Bytes != -1 {

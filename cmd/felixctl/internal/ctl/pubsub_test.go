@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/cmd/felixctl/internal/nativecmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+	"github.com/felixlog/felix/cmd/felixctl/internal/topiccmd"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -174,9 +174,9 @@ func TestStreamInMemory(t *testing.T) {
 }
 
 // listSubscriptions returns the subscriptions to the stream "live", as reported by "inspect subs".
-func listSubscriptions(t *testing.T, c string) []nativecmd.SubRow {
+func listSubscriptions(t *testing.T, c string) []topiccmd.SubRow {
 	t.Helper()
-	list := decode[[]nativecmd.BrokerSubs](t,
+	list := decode[[]topiccmd.BrokerSubs](t,
 		expectRun(t, cli.ExitOK, "", []string{"inspect", "subs", "live", "--json", c}))
 	if len(list) != 1 || list[0].NodeID != "node-1" {
 		t.Fatalf("got %+v", list)
@@ -197,7 +197,7 @@ func TestSubFollows(t *testing.T) {
 	testutil.Eventually(t, "two subscriptions", func() bool { return len(listSubscriptions(t, c)) == 2 })
 	expectRun(t, cli.ExitOK, "", []string{"inspect", "subs", c}, "live/0", "p:developer", "BEHIND")
 	expectRun(t, cli.ExitOK, "", []string{"inspect", "subs", "live", "--shard", "0", c}, "live/0")
-	if got := decode[[]nativecmd.BrokerSubs](t, expectRun(t, cli.ExitOK, "", []string{"inspect", "subs", "--dropping", "--json", c})); len(got[0].Subscriptions) != 0 {
+	if got := decode[[]topiccmd.BrokerSubs](t, expectRun(t, cli.ExitOK, "", []string{"inspect", "subs", "--dropping", "--json", c})); len(got[0].Subscriptions) != 0 {
 		t.Errorf("got %+v", got)
 	}
 	expectRun(t, cli.ExitOK, "one\ntwo\nthree\n", []string{"pub", "live", native, c})

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/cmd/felixctl/internal/nativecmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/queuecmd"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/testcluster"
@@ -25,7 +25,7 @@ type commandRunner = func(status int, line string, parts ...string) runResult
 func expectPoll(t *testing.T, run commandRunner, count int, want ...string) {
 	t.Helper()
 	var got []string
-	for _, j := range decode[[]nativecmd.JobRow](t, run(cli.ExitOK, fmt.Sprint("queue poll jobs g -o json --count ", count))) {
+	for _, j := range decode[[]queuecmd.JobRow](t, run(cli.ExitOK, fmt.Sprint("queue poll jobs g -o json --count ", count))) {
 		got = append(got, fmt.Sprintf("%d:%d", j.Shard, j.Offset))
 	}
 	if !slices.Equal(got, want) {
@@ -152,7 +152,7 @@ func TestPollEnablesTheDeadLetterTopicOnAPartitionWithoutJobs(t *testing.T) {
 	run(cli.ExitOK, "queue describe jobs g", "applies only once")
 	expectPoll(t, run, 1)
 	testutil.Eventually(t, "the dead letter is copied", func() bool {
-		return decode[[]nativecmd.DeadLetterRow](t, run(cli.ExitOK, "queue dead-letters jobs g -o json"))[0].Copied
+		return decode[[]queuecmd.DeadLetterRow](t, run(cli.ExitOK, "queue dead-letters jobs g -o json"))[0].Copied
 	})
 }
 

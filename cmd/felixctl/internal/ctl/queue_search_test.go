@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/cmd/felixctl/internal/nativecmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/queuecmd"
 )
 
 func TestJobSearchDecodesSchemasAndCanBeContinued(t *testing.T) {
@@ -20,7 +20,7 @@ func TestJobSearchDecodesSchemasAndCanBeContinued(t *testing.T) {
 	expect := func(flags, want string, texts ...string) {
 		t.Helper()
 		var offsets []int64
-		for _, j := range decode[[]nativecmd.JobInfoRow](t, run(cli.ExitOK, "queue jobs orders q --json "+flags, texts...)) {
+		for _, j := range decode[[]queuecmd.JobInfoRow](t, run(cli.ExitOK, "queue jobs orders q --json "+flags, texts...)) {
 			offsets = append(offsets, j.Offset)
 		}
 		if fmt.Sprint(offsets) != want {

@@ -7,12 +7,19 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/felixlog/felix/cmd/felixctl/internal/admincmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/backupcmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cachecmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
-	"github.com/felixlog/felix/cmd/felixctl/internal/nativecmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/clustercmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/groupcmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/kafkaconn"
+	"github.com/felixlog/felix/cmd/felixctl/internal/mirrorcmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/nativeconn"
+	"github.com/felixlog/felix/cmd/felixctl/internal/queuecmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
 	"github.com/felixlog/felix/cmd/felixctl/internal/schemacmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/tenantcmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/topiccmd"
 	"github.com/felixlog/felix/internal/fileerr"
 )
 
@@ -89,19 +96,19 @@ Exit status: 0 success, 1 other failure, 2 invalid arguments or settings, 3 serv
 		&cobra.Group{ID: string(cli.NoServer), Title: "Local commands:"},
 	)
 	root.SetHelpCommandGroupID(string(cli.NoServer))
-	root.AddCommand(kafkacmd.Commands(a.App)...)
-	root.AddCommand(schemacmd.Commands(a.App)...)
+	for _, commands := range []func(*cli.App) []*cobra.Command{
+		topiccmd.Commands, groupcmd.Commands, queuecmd.Commands, cachecmd.Commands, schemacmd.Commands,
+		tenantcmd.Commands, clustercmd.Commands, mirrorcmd.Commands, backupcmd.Commands,
+	} {
+		root.AddCommand(commands(a.App)...)
+	}
 	records := &recordio.Commands{
-		App: a.App, Kafka: kafkacmd.Protocol{}, Native: nativecmd.Protocol{}, Complete: kafkacmd.CompleteTopic(a.App),
+		App: a.App, Kafka: kafkaconn.Protocol{}, Native: nativeconn.Protocol{}, Complete: kafkaconn.CompleteTopic(a.App),
 	}
 	root.AddCommand(records.List()...)
-	root.AddCommand(admincmd.Commands(a.App)...)
 	root.AddCommand(cli.ForServer(cli.ControlServer, a.loginCommand())...)
-	root.AddCommand(nativecmd.Commands(a.App)...)
 	root.AddCommand(cli.ForServer(cli.NoServer, a.contextCommand(), a.tokenCommand(), a.versionCommand(),
 		a.completionsCommand(), a.manCommand())...)
-	nativecmd.AddCacheCommands(a.App, root)
-	kafkacmd.AddAdminCommands(a.App, root)
 	root.InitDefaultHelpCmd()
 	if help, _, err := root.Find([]string{"help"}); err == nil {
 		help.Args = validateHelpTopic

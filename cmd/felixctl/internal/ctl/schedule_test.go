@@ -10,7 +10,7 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/cmd/felixctl/internal/nativecmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/queuecmd"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -34,7 +34,7 @@ func TestScheduleCommands(t *testing.T) {
 	})
 	run(cli.ExitOK, "schedule set billing renew c17 --at "+due, "has already been written")
 	run(cli.ExitOK, "schedule ls billing", "NEXT TICK", "once at "+due, "every 90min from 2999-", `night\u202ely`)
-	rows := decode[[]nativecmd.ScheduleRow](t, run(cli.ExitOK, "schedule ls billing --json"))
+	rows := decode[[]queuecmd.ScheduleRow](t, run(cli.ExitOK, "schedule ls billing --json"))
 	if r := rows[1]; len(rows) != 3 || rows[0].ValueBase64 != "G1sySv8=" || rows[2].EveryMs != 90*60_000 ||
 		*r.Value != "c17" || r.NextTick != nil || r.LastTick.Format(time.RFC3339) != due || *r.LastOffset != 0 {
 		t.Errorf("got %+v", rows)
@@ -111,7 +111,7 @@ func TestDeletionsNameTheSchedulesThatTheyLose(t *testing.T) {
 	run(cli.ExitOK, "schedule set billing b --every 365d")
 	run(cli.ExitUsage, "topic delete billing", "(0 records), and its 2 schedules with a next tick")
 
-	user := strings.TrimPrefix(decode[nativecmd.ScheduleRow](t, run(cli.ExitOK, "schedule get billing a --json")).Author, "user:")
+	user := strings.TrimPrefix(decode[queuecmd.ScheduleRow](t, run(cli.ExitOK, "schedule get billing a --json")).Author, "user:")
 	run(cli.ExitOK, "usage release default "+user+" --yes", "kept: has a next tick", "billing/a, billing/b")
 	run(cli.ExitUsage, "usage release default "+user+" --force", "2 schedules (billing/a, billing/b)")
 	run(cli.ExitOK, "topic delete billing --yes")

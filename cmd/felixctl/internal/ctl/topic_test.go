@@ -10,7 +10,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/topiccmd"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 )
@@ -26,12 +26,12 @@ func TestTopicLifecycle(t *testing.T) {
 		"INVALID_CONFIG")
 	expectRun(t, cli.ExitRejected, "", []string{"topic", "create", "many", "-r", "3", b}, "INVALID_REPLICATION_FACTOR")
 
-	list := decode[[]kafkacmd.TopicRow](t, expectRun(t, cli.ExitOK, "", []string{"topic", "list", "-o", "json", b}))
+	list := decode[[]topiccmd.TopicRow](t, expectRun(t, cli.ExitOK, "", []string{"topic", "list", "-o", "json", b}))
 	if len(list) != 1 || list[0].Name != "orders" || list[0].Partitions != 3 || list[0].Replicas != 1 ||
 		list[0].Records != 0 {
 		t.Errorf("got %+v", list)
 	}
-	infos := decode[[]kafkacmd.TopicInfo](t,
+	infos := decode[[]topiccmd.TopicInfo](t,
 		expectRun(t, cli.ExitOK, "", []string{"topic", "describe", "orders", "--json", b}))
 	if len(infos) != 1 || len(infos[0].Partitions) != 3 || infos[0].Partitions[2].End != 0 {
 		t.Errorf("got %+v", infos)
@@ -40,12 +40,12 @@ func TestTopicLifecycle(t *testing.T) {
 
 	expectRun(t, cli.ExitOK, "", []string{"topic", "config", "orders", b}, "retention.ms", "topic")
 	expectRun(t, cli.ExitOK, "", []string{"topic", "config", "orders", "--all", b}, "cleanup.policy", "default")
-	changes := decode[[]kafkacmd.ConfigChange](t, expectRun(t, cli.ExitOK, "", []string{
+	changes := decode[[]topiccmd.ConfigChange](t, expectRun(t, cli.ExitOK, "", []string{
 		"topic", "config", "orders", "--set", "retention.bytes=1000000", "--unset", "retention.ms", "-o", "json", b,
 	}))
 	if len(changes) != 2 ||
-		changes[0] != (kafkacmd.ConfigChange{Topic: "orders", Name: "retention.bytes", Old: "-1", New: "1000000"}) ||
-		changes[1] != (kafkacmd.ConfigChange{
+		changes[0] != (topiccmd.ConfigChange{Topic: "orders", Name: "retention.bytes", Old: "-1", New: "1000000"}) ||
+		changes[1] != (topiccmd.ConfigChange{
 			Topic: "orders", Name: "retention.ms", Old: "60000",
 			New: "604800000",
 		}) {
@@ -63,15 +63,15 @@ func TestTopicLifecycle(t *testing.T) {
 
 func TestTopicIDsAndServerErrors(t *testing.T) {
 	b := newServer(t).brokersFlag()
-	id := decode[[]kafkacmd.CreateResult](t,
+	id := decode[[]topiccmd.CreateResult](t,
 		expectRun(t, cli.ExitOK, "", []string{"topic", "create", "orders", "-p", "3", "-o", "json", b}))[0].ID
 	if _, err := ids.ParseTopicID(id); err != nil {
 		t.Errorf("create: %v", err)
 	}
 	expectRun(t, cli.ExitOK, "", []string{"topic", "describe", "orders", b}, id)
-	infos := decode[[]kafkacmd.TopicInfo](t,
+	infos := decode[[]topiccmd.TopicInfo](t,
 		expectRun(t, cli.ExitOK, "", []string{"topic", "describe", "orders", "-o", "json", b}))
-	rows := decode[[]kafkacmd.TopicRow](t, expectRun(t, cli.ExitOK, "", []string{"topic", "list", "-o", "json", b}))
+	rows := decode[[]topiccmd.TopicRow](t, expectRun(t, cli.ExitOK, "", []string{"topic", "list", "-o", "json", b}))
 	if infos[0].ID != id || rows[0].ID != id || len(infos[0].IDBase64) != 22 {
 		t.Errorf("topic ID differs between commands: %s, %+v, %+v", id, infos[0], rows[0])
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/topiccmd"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -29,9 +29,9 @@ func TestTieredTopicIsDescribedAndVerified(t *testing.T) {
 	for range 3 { // one segment each
 		expectRun(t, cli.ExitOK, strings.Repeat("x", 600_000), []string{"produce", "t", "--compression=none", config})
 	}
-	var p kafkacmd.PartitionInfo
+	var p topiccmd.PartitionInfo
 	testutil.Eventually(t, "two segments are only in the store", func() bool {
-		p = decode[[]kafkacmd.TopicInfo](t, run(cli.ExitOK, "topic describe t -o json"))[0].Partitions[0]
+		p = decode[[]topiccmd.TopicInfo](t, run(cli.ExitOK, "topic describe t -o json"))[0].Partitions[0]
 		return p.Tier.LocalStart == 2 && p.Tier.UploadedEnd == 2 && p.Bytes < 700_000
 	})
 	if p.Start != 0 || p.Tier.RemoteBytes/600_000 != 2 {
@@ -86,7 +86,7 @@ func TestReadersExplainAndOutlastAFailureOfTheObjectStore(t *testing.T) {
 		expectRun(t, cli.ExitOK, strings.Repeat("x", 600_000), []string{"produce", "t", "--partition=0", "--compression=none", config})
 	}
 	testutil.Eventually(t, "two segments are only in the store", func() bool {
-		topics := decode[[]kafkacmd.TopicInfo](t, run(cli.ExitOK, "topic describe t -o json"))
+		topics := decode[[]topiccmd.TopicInfo](t, run(cli.ExitOK, "topic describe t -o json"))
 		return topics[0].Partitions[0].Tier.LocalStart == 2
 	})
 	objects, err := filepath.Glob(filepath.Join(bucket, "*/*/0/*.records"))

@@ -9,7 +9,8 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/groupcmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/topiccmd"
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
@@ -62,13 +63,13 @@ func TestUnreachableBrokerAffectsOnlyItsOwnPartitions(t *testing.T) {
 			run(0, fmt.Sprint("produce orders x --count 10 --partition ", p))
 		}
 		run(0, "group reset-offsets g --topic orders --to-offset 4 --execute")
-		coordinator := decode[[]kafkacmd.GroupInfo](t, run(0, "group describe g --json"))[0].Coordinator
+		coordinator := decode[[]groupcmd.GroupInfo](t, run(0, "group describe g --json"))[0].Coordinator
 		victim := cluster.Nodes[2]
 		if strings.HasSuffix(victim.Addrs().Kafka, fmt.Sprint(":", coordinator.Port)) {
 			victim = cluster.Nodes[1]
 		}
 		var lost int32
-		for _, p := range decode[[]kafkacmd.TopicInfo](t, run(0, "topic describe orders --nodes --json"))[0].Partitions {
+		for _, p := range decode[[]topiccmd.TopicInfo](t, run(0, "topic describe orders --nodes --json"))[0].Partitions {
 			if p.Node == victim.ID() {
 				lost = p.Partition
 			}

@@ -1,0 +1,2 @@
+// Package backupcmd implements "felixctl backup".
+package backupcmd

@@ -1,0 +1,2 @@
+// Package cachecmd implements the felixctl commands for caches: cache and counter.
+package cachecmd

@@ -1,0 +1,2 @@
+// Package mirrorcmd implements "felixctl mirror".
+package mirrorcmd

@@ -1,0 +1,3 @@
+// Package tenantcmd implements the felixctl commands for a tenant and its access: tenant, namespace, user, rbac, acl,
+// key, issuer, quota and usage.
+package tenantcmd
