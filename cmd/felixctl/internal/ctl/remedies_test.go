@@ -164,6 +164,9 @@ func (o *operator) create(level string, nodes ...int32) {
 	o.must(kerr.ErrorForCode(resp.Topics[0].ErrorCode))
 	o.write(100)
 	o.await("cluster status --wait")
+	for _, n := range nodes { // a follower that is in sync may still lack the latest records
+		testutil.Eventually(o.t, "each node has the records", func() bool { return o.segmentWith(int(n), o.written-1) != "" })
+	}
 }
 
 func (o *operator) kafka(opts ...kgo.Opt) *kgo.Client {
