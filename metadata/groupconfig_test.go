@@ -20,9 +20,14 @@ func TestStreamsConfigsNeedVersion4AndValidValues(t *testing.T) {
 		name, value string
 		valid       bool
 	}{
-		{streamsStandbys, "2", true}, {streamsStandbys, "3", false}, {disconnectDetection, "false", true},
-		{StreamsInitialDelayMs, "0", true}, {streamsHeartbeatMs, "44999", true}, {streamsHeartbeatMs, "45000", false},
-		{"streams.assignor.name", "other", false}, {"streams.rack.aware.assignment.tags", "zone", false},
+		{streamsStandbys, "2", true},
+		{streamsStandbys, "3", false},
+		{disconnectDetection, "false", true},
+		{StreamsInitialDelayMs, "0", true},
+		{streamsHeartbeatMs, "44999", true},
+		{streamsHeartbeatMs, "45000", false},
+		{"streams.assignor.name", "other", false},
+		{"streams.rack.aware.assignment.tags", "zone", false},
 	} {
 		for _, version := range []MetadataVersion{MetadataV3, MetadataV4} {
 			b := NewBuilder(NewImage(nil))

@@ -212,7 +212,8 @@ func TestSQSAuditsFailuresAndChangesAndAppliesQuotas(t *testing.T) {
 		manager.Expect(403, "#AccessDenied", "DeleteQueue", "jobs", "")
 		manager.Expect(403, "#AccessDenied", "SetQueueAttributes", "jobs", `"Attributes":{"MessageRetentionPeriod":"60"}`)
 		for _, want := range [][3]string{
-			{"administrative change", "operation", "CreateQueue"}, {"permission denied", "action", "ChangeSQSQueue"},
+			{"administrative change", "operation", "CreateQueue"},
+			{"permission denied", "action", "ChangeSQSQueue"},
 			{"permission denied", "action", "SetQueueAttributes"},
 		} {
 			if n := c.brokerLogs.FilterMessage(want[0]).FilterField(zap.String(want[1], want[2])).Len(); n != 1 {

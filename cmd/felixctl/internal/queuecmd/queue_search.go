@@ -3,6 +3,7 @@ package queuecmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 
@@ -67,7 +68,7 @@ func (s *jobSearch) run(
 		a.Warnf("%s could not be decoded, and may match too: list them with --include-undecoded",
 			units.CountNoun(s.undecoded, "job"))
 	}
-	if int(s.at.Shard) < len(q.shards) {
+	if int(s.at.Shard) < len(q.shards) && !errors.Is(err, client.ErrUnsupported) {
 		a.Warnf("the search is incomplete: continue it with --from %s", rowOf(s.at).id())
 	}
 	return err

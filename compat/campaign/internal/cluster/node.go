@@ -21,6 +21,7 @@ const (
 	nativePort  = ":5000"
 	peerPort    = ":5001"
 	apiPort     = ":8443"
+	tenantPath  = "/v1/tenants/default"
 	metricsPort = ":8080"
 	schemaPort  = ":8081"
 	httpPort    = ":8082"

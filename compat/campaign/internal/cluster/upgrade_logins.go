@@ -23,7 +23,6 @@ import (
 const (
 	loginIssuer = "https://idp.invalid"
 	loginGroup  = "admins"
-	tenantPath  = "/v1/tenants/default"
 	// allowProviderEnv lets the nodes fetch the provider's keys over plain HTTP.
 	allowProviderEnv = "FELIX_CONTROLPLANE_OIDC_ALLOW_INSECURE_HTTP=true"
 )
