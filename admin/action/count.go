@@ -2,6 +2,7 @@ package action
 
 import (
 	"context"
+	"sort"
 	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
@@ -106,4 +107,15 @@ func (h handler) eachRecord(batch []byte, from, end ids.Offset, visit func(*reco
 		}
 	}
 	return r.Err()
+}
+
+// sizeOffset returns an offset below which are all records of [start, end) that a retention of limit bytes may delete.
+func sizeOffset(shard *broker.Shard, start, end ids.Offset, limit int) ids.Offset {
+	local := min(max(shard.Bounds().LocalStart, start), end)
+	size := func(from, to ids.Offset) int { return shard.AvailableBelow(from, to, limit+1) }
+	// The sizes of single records in the object store are unknown, so either all or none of them count.
+	if size(start, local) <= limit-size(local, end) {
+		return start
+	}
+	return local + ids.Offset(sort.Search(int(end-local), func(i int) bool { return size(local+ids.Offset(i), end) <= limit }))
 }

@@ -3,6 +3,7 @@ package action
 import (
 	"context"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
@@ -137,6 +138,8 @@ func (h handler) resolve(
 			return s.End, err
 		}
 		return min(found.Offset, s.End), err
+	case positionSize:
+		return sizeOffset(shard, s.Start, s.End, int(min(value, math.MaxInt-1))), nil
 	case apitypes.PositionShift:
 		tallies, err := h.tallies(ctx, shard, s.Start)
 		// The limit prevents an overflow.

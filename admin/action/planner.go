@@ -114,8 +114,14 @@ func anyIfSome(jobs int64) int64 {
 }
 
 // limitFor returns the number of records or dead letters that a deletion accepts after a preview has shown n. It leaves
-// room for those that arrive during the question, or a topic that is in use could never be deleted.
-func limitFor(n int64) *int64 { return new(2 * n) }
+// room for those that arrive during the question, or a topic that is in use could never be deleted. There is no limit
+// if n is negative, which means unknown.
+func limitFor(n int64) *int64 {
+	if n < 0 {
+		return nil
+	}
+	return new(2 * n)
+}
 
 // overLimit reports whether n, which is negative if it is unknown, may exceed an optional limit.
 func overLimit(n int64, limit *int64) bool { return limit != nil && (n < 0 || n > *limit) }

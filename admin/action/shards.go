@@ -32,6 +32,9 @@ type Shards interface {
 	Apply(ctx context.Context, change ShardChange) error
 }
 
+// positionSize is the kind of a position after which a shard has at most Value bytes. The API does not accept it.
+const positionSize = "size"
+
 // ShardQuery asks what a shard has below a position.
 type ShardQuery struct {
 	Shard    ids.ShardID

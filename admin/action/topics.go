@@ -111,9 +111,7 @@ func (x *Planner) DeleteTopic(t *metadata.Topic, req *apitypes.TopicDeletionRequ
 	out := apitypes.TopicDeletion{DryRun: x.DryRun}
 	records := x.describeDeletion(t, &out.Effect)
 	out.Request.Guard = apitypes.Guard{TopicID: t.ID.String(), UnfinishedJobs: anyIfSome(out.UnfinishedJobs)}
-	if records >= 0 {
-		out.Request.MaxRecords = limitFor(records)
-	}
+	out.Request.MaxRecords = limitFor(records)
 	switch {
 	case out.DryRun:
 		return out, nil

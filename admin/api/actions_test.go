@@ -232,10 +232,13 @@ func TestChangeIsGuardedIfItEndangersJobs(t *testing.T) {
 		r, path := newActionFixture(t), actionStream+"/change"
 		r.expect(http.StatusOK, http.MethodPatch, actionStream+"/configs", r.admin, `{"set":{`+c.before+`}}`)
 		r.setQueue(1, action.QueueState{Unfinished: 3})
-		body, want := `{"configs":{"set":{`+c.change+`}}}`, "change ns.s$"
+		body, want := `{"configs":{"set":{`+c.change+`}}}`, "change ns.s"
 		if c.endangers {
-			want = "may permanently delete up to 3 unfinished jobs of ns.s"
+			want = "up to 3 unfinished jobs of ns.s"
 			r.rejects(http.StatusConflict, path, r.admin, body, want)
+		} else if res := r.do(http.MethodPost, path+"?dry_run=true", r.admin, body); strings.Contains(res.text, "job of") ||
+			strings.Contains(res.text, "jobs of") {
+			t.Errorf("%s after %s: got %s", c.change, c.before, res)
 		}
 		confirmed := r.preview(path, r.admin, body, want)
 		r.setQueue(1, action.QueueState{Unfinished: 4}) // producers keep running
@@ -246,11 +249,26 @@ func TestChangeIsGuardedIfItEndangersJobs(t *testing.T) {
 	}
 }
 
+func TestChangeDeletesNoMoreRecordsThanWereConfirmed(t *testing.T) {
+	for path, name := range map[string]string{actionStream + "/change": "retention.ms", "/v1/topic-defaults/change": "log.retention.ms"} {
+		r := newActionFixture(t)
+		token := map[bool]string{true: r.admin, false: r.operatorToken()}[name == "retention.ms"]
+		body := `{"configs":{"set":{"` + name + `":"1"}}`
+		r.rejects(http.StatusConflict, path, token, body+`,"max_records":15}`, "up to 16 records of ns.s")
+		confirmed := r.preview(path, token, body+"}", "up to 16 records of ns.s")
+		r.shards.down[1] = true
+		r.rejects(http.StatusConflict, path, token, strings.Replace(confirmed, "{", `{"unfinished_jobs":-1,`, 1),
+			"an unknown number of records")
+		r.shards.down[1] = false
+		r.expect(http.StatusOK, http.MethodPost, path, token, confirmed)
+	}
+}
+
 func TestChangeOfSettingsIsGuardedAndRequiresStreamManage(t *testing.T) {
 	r, path := newActionFixture(t), actionStream+"/change"
 	const body = `{"settings":{"retention":{"max_age_seconds":1}}}`
 	byACL := r.token(acme, "kafka.alter_configs:kafka-topic:acme/ns.s")
-	r.preview(path, byACL, `{"configs":{"set":{"retention.ms":"1"}}}`, "change ns.s$")
+	r.preview(path, byACL, `{"configs":{"set":{"retention.ms":"1"}}}`, "up to 16 records of ns.s$")
 	r.rejects(http.StatusForbidden, path, byACL, body, "stream.manage")
 	r.rejects(http.StatusBadRequest, path, r.admin, `{}`, "exactly one")
 	r.rejects(http.StatusBadRequest, path+"?dry_run=true", r.admin, `{"configs":{"set":{"retention.ms":"soon"}}}`, "soon")
@@ -265,7 +283,7 @@ func TestPreviewDoesNotRevealAHiddenRetention(t *testing.T) {
 	r.setQueue(0, action.QueueState{Unfinished: 3})
 	r.preview(path, r.admin, longer, "change ns.s$")
 	r.putPolicy(auth.AllUsers, "deny kafka.describe_configs", "kafka-topic:acme/ns.s")
-	r.preview(path, r.admin, longer, "3 unfinished jobs")
+	r.preview(path, r.admin, longer, "up to 16 records of ns.s, and up to 3 unfinished jobs")
 	r.preview(path, r.admin, `{"configs":{"set":{"max.message.bytes":"2000"}}}`, "change ns.s$")
 }
 

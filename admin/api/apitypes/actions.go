@@ -119,16 +119,23 @@ type TopicDeletion struct {
 // TopicChangeRequest changes either the configs or the settings of a topic.
 type TopicChangeRequest struct {
 	Guard
-	Configs  *TopicConfigsPatch `json:"configs,omitzero"`
-	Settings *StreamSettings    `json:"settings,omitzero"`
+	Configs    *TopicConfigsPatch `json:"configs,omitzero"`
+	Settings   *StreamSettings    `json:"settings,omitzero"`
+	MaxRecords *int64             `json:"max_records,omitzero" jsonschema_description:"Reject the change if it may delete more records."`
 }
 
 // StreamSettings is a StreamPatch that must not have unknown fields.
 type StreamSettings StreamPatch
 
+// ChangeEffect is the Effect of a change of configs.
+type ChangeEffect struct {
+	Effect
+	Records int64 `json:"records" jsonschema_description:"Upper limit for the present records that the new configs delete, or -1 if it is unknown."`
+}
+
 // TopicChange is the result of a TopicChangeRequest.
 type TopicChange struct {
-	Effect
+	ChangeEffect
 	Request TopicChangeRequest `json:"request" jsonschema_description:"Send this to do exactly what a dry run has shown."`
 }
 
@@ -136,11 +143,12 @@ type TopicChange struct {
 type DefaultsChangeRequest struct {
 	Configs        TopicConfigsPatch `json:"configs,omitzero"`
 	UnfinishedJobs int64             `json:"unfinished_jobs,omitzero" jsonschema_description:"Reject the action if it affects more jobs. The default is 0, and -1 accepts any."`
+	MaxRecords     *int64            `json:"max_records,omitzero" jsonschema_description:"Reject the change if it may delete more records."`
 }
 
 // DefaultsChange is the result of a DefaultsChangeRequest.
 type DefaultsChange struct {
-	Effect
+	ChangeEffect
 	Request DefaultsChangeRequest `json:"request" jsonschema_description:"Send this to do exactly what a dry run has shown."`
 }
 

@@ -2,10 +2,12 @@ package ctl
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
@@ -171,4 +173,34 @@ func TestCommandStopsIfTheControlAPIRejectsItsPreview(t *testing.T) {
 	run(cli.ExitUsage, "topic delete t", "cannot count the unfinished jobs", "not that of the listener's user")
 	testutil.Must(t, os.WriteFile(string(path), own, 0o600))
 	run(cli.ExitOK, "queue ls -o json", `"lag": 1`)
+}
+
+func TestChangeOfRetentionCountsTheRecordsThatItDeletes(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	run := runner(t, s.configFlag())
+	run(cli.ExitOK, "topic create t --partitions 2 -c retention.ms=-1")
+	for p := range 2 {
+		old := fmt.Sprintf(`{"timestamp_ms":%d,"partition":%d,"value":"a"}`, time.Now().Add(-48*time.Hour).UnixMilli(), p)
+		for range 3 {
+			run(cli.ExitOK, "produce t --format json "+old)
+		}
+		run(cli.ExitOK, fmt.Sprint("produce t new --count 2 --partition ", p))
+	}
+	for change, want := range map[string]string{
+		"retention.ms=30d": "", "retention.bytes=1MB": "", "max.message.bytes=5000": "",
+		"retention.ms=1d": "up to 6 records of t", "retention.bytes=1": "up to 10 records of t",
+		"retention.ms=1d -c retention.bytes=1": "up to 10 records of t", "cleanup.policy=compact": "up to 10 records of t",
+	} {
+		var out bytes.Buffer
+		status := Main(memnet.Context(t), cli.Process{
+			Args: append(strings.Fields("topic set t -c "+change), s.configFlag()), In: strings.NewReader("n\n"),
+			Out: &out, Err: &out, InTerminal: true, OutTerminal: true,
+		})
+		if (status == cli.ExitOK) != (want == "") || !strings.Contains(out.String(), want) {
+			t.Errorf("%s: got status %d, want %q in\n%s", change, status, want, &out)
+		}
+	}
+	run(cli.ExitUsage, "cluster config set log.retention.bytes=1", "change the defaults")
+	run(cli.ExitOK, "topic set t -c retention.ms=1d", "up to 6 records of t") // a script is only warned
 }

@@ -151,5 +151,6 @@ func (a *app) changeRetentionDefaults(ctx context.Context, c *cli.ControlClient,
 		return err
 	}
 	preview.Request.UnfinishedJobs = action.Accepts(preview.Request.UnfinishedJobs)
+	preview.Request.MaxRecords = action.Limit(preview.Request.MaxRecords)
 	return action.Run(ctx, preview.Request, nil)
 }

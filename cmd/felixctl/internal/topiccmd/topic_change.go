@@ -53,13 +53,6 @@ func (a *topicAdmin) change(
 	}
 	var preview apitypes.TopicChange
 	return a.withAction(ctx, t, "change", &req.Guard, &req, &preview, func(action *cli.Action) error {
-		confirm := func() error { return a.confirmLowerLimit(t, before, changes) }
-		if preview.UnfinishedJobs != 0 {
-			confirm = func() error { return action.Confirm(&preview.Effect, false) }
-		}
-		if err := confirm(); err != nil {
-			return err
-		}
 		return a.runChange(ctx, t, action, &preview, replicas)
 	}, func() error {
 		if err := a.confirmLowerLimit(t, before, changes); err != nil {
@@ -75,6 +68,18 @@ func (a *topicAdmin) change(
 func (a *topicAdmin) runChange(
 	ctx context.Context, t *topic, action *cli.Action, preview *apitypes.TopicChange, replicas *int64,
 ) (err error) {
+	switch {
+	case preview.UnfinishedJobs != 0, preview.Records != 0 && a.Proc.InTerminal && a.Proc.OutTerminal:
+		if err := action.Confirm(&preview.Effect, false); err != nil {
+			return err
+		}
+		preview.Request.MaxRecords = action.Limit(preview.Request.MaxRecords)
+	case preview.Records != 0: // as with Kafka's tools, a script needs no --yes
+		a.Warnf("this will %s", cli.EscapeUnprintable(preview.Summary))
+		fallthrough
+	default:
+		preview.Request.MaxRecords = nil // nobody was asked, and a script must not fail because a record has just aged
+	}
 	preview.Request.UnfinishedJobs = action.Accepts(preview.Request.UnfinishedJobs)
 	if err := action.Run(ctx, preview.Request, nil); err != nil {
 		return cli.WithOp("change configuration of "+t.name.String(), err)
