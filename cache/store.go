@@ -129,6 +129,15 @@ func (s *Store) SizeBytes(id ids.ShardID) (size int64) {
 	return size
 }
 
+// Keys returns the number of a shard's entries, some of which may have expired, or false if it is not loaded.
+func (s *Store) Keys(id ids.ShardID) (n int64, loaded bool) {
+	_ = s.shards.Do(id, func(m *machine, _ *projection.Tx) error {
+		n, loaded = m.used.keys, true
+		return nil
+	})
+	return n, loaded
+}
+
 // admitSnapshot charges n bytes unless snapshots have already used up their own limit. It ignores the parent budget,
 // because an operator has to list keys in order to shrink an index that exceeds it.
 func (s *Store) admitSnapshot(n int64) bool {

@@ -58,6 +58,8 @@ type JobInfo struct {
 	Due time.Time
 	// Worker holds a claimed job. It is empty if an earlier leader of the shard delivered the job.
 	Worker string
+	// Blocker is the offset of the job that a blocked job waits for. It is nil for a server of 0.4.0.
+	Blocker *int64
 	// Reason, FailedAt and Copied are the Reason, Time and Copied of a dead job's DeadLetter.
 	Reason   string
 	FailedAt time.Time
@@ -135,6 +137,9 @@ func (q *Queue) inspect(ctx context.Context, m wire.GroupRequest) (jobs []JobInf
 		info := JobInfo{
 			Shard: m.Scope().Shard, Offset: clampInt64(j.Offset), State: JobState(j.State), Attempts: int(j.Attempts),
 			Worker: j.Worker, Reason: j.Reason, LastFailure: newJobFailure(j.Failure), Copied: j.Copied, Undecided: j.Undecided,
+		}
+		if blocker := optionalOffset(j.Blocker); blocker != NoOffset {
+			info.Blocker = &blocker
 		}
 		if j.FailedMillis != 0 {
 			info.FailedAt = time.UnixMilli(clampInt64(j.FailedMillis))

@@ -3,6 +3,7 @@ package felixproto
 import (
 	"cmp"
 	"context"
+	"math"
 
 	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/wire"
@@ -22,6 +23,7 @@ const (
 )
 
 func describeQueue(ctx context.Context, q service.Queue, m *wire.GroupDescribe) (wire.Message, error) {
+	nowMs := q.NowMs() // before the count, so that a dead letter that it has missed is newer
 	info, err := q.Describe(ctx)
 	response := &wire.GroupInfo{
 		RequestID: m.RequestID, Tail: uint64(info.HighWatermark), InFlight: uint64(info.InFlight),
@@ -33,12 +35,22 @@ func describeQueue(ctx context.Context, q service.Queue, m *wire.GroupDescribe) 
 		response.Uncopied, response.Warnings = uint64(info.Uncopied), info.Warnings
 		response.Blocked, response.BehindBlocker = uint64(info.Blocked), uint64(info.BehindBlocker)
 		response.Blocker, response.Retired = uint64(info.Blocker), info.Retired
+		if info.DeadLetters > 0 {
+			response.UnixMillis = uint64(nowMs)
+		}
 	}
 	// To upstream's clients, the groups of a queue are independent, and this one is new.
 	if isNew := !m.Details && info.Phase == service.Reserved; info.Position != ids.NoOffset && !isNew {
 		response.Committed = wire.Some(uint64(info.Position))
 	}
 	return response, err
+}
+
+func seenOf(s wire.Seen) service.Seen {
+	return service.Seen{
+		UnixMs: int64(min(cmp.Or(s.UnixMillis, math.MaxInt64), math.MaxInt64)),
+		Count:  int(min(cmp.Or(s.Count, math.MaxInt), math.MaxInt)),
+	}
 }
 
 func (st *stream) listDeadLetters(
@@ -106,6 +118,9 @@ func inspectJobs(
 		*out = wire.JobInfo{
 			Offset: uint64(j.Offset), State: string(j.State), Attempts: j.Attempts, DueMillis: uint64(j.DueMs),
 			Worker: j.Worker, Failure: jobFailure(j.Failure),
+		}
+		if j.State == service.JobBlocked {
+			out.Blocker = wire.Some(uint64(j.Blocker))
 		}
 		if j.State == service.JobDead {
 			out.Reason, out.FailedMillis, out.Copied = j.Reason.String(), uint64(j.FailedMs), j.Copied

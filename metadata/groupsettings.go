@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/felixlog/felix/internal/units"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 	"github.com/felixlog/felix/queue/queuetypes"
 )
@@ -134,6 +135,10 @@ func intSetting(name, def string, low, high int, doc string) GroupSetting {
 	parse := func(value string) (string, error) {
 		n, err := strconv.Atoi(value)
 		if err != nil || n < low || n > high {
+			if strings.HasSuffix(name, "_ms") && err == nil { // people enter these with units
+				format := func(ms int) string { return units.Milliseconds.Describe(int64(ms)) }
+				return "", fmt.Errorf("that is %s: use a number from %d to %d, which is %s", format(n), low, high, format(high))
+			}
 			return "", fmt.Errorf("use a number from %d to %d", low, high)
 		}
 		return strconv.Itoa(n), nil

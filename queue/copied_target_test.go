@@ -227,11 +227,13 @@ func TestCopyIgnoresTheOffsetsAfterItsStop(t *testing.T) {
 
 func TestCopyThatIsUsedHereIsNotOverwritten(t *testing.T) {
 	for name, use := range map[string]func(context.Context, *standby){
-		"poll":        func(_ context.Context, s *standby) { s.wantPoll(upTo(1), "1/1") },
-		"cancel":      func(ctx context.Context, s *standby) { _, err := s.Cancel(ctx, 1); s.ok(err) },
-		"redrive":     func(ctx context.Context, s *standby) { s.ok(s.Redrive(ctx, 0, s.reader)) },
-		"discard":     func(ctx context.Context, s *standby) { s.ok(s.Discard(ctx, 0)) },
-		"discard all": func(ctx context.Context, s *standby) { s.equal(results(s.DiscardAll(ctx)), results(1, nil)) },
+		"poll":    func(_ context.Context, s *standby) { s.wantPoll(upTo(1), "1/1") },
+		"cancel":  func(ctx context.Context, s *standby) { _, err := s.Cancel(ctx, 1); s.ok(err) },
+		"redrive": func(ctx context.Context, s *standby) { s.ok(s.Redrive(ctx, 0, s.reader)) },
+		"discard": func(ctx context.Context, s *standby) { s.ok(s.Discard(ctx, 0)) },
+		"discard all": func(ctx context.Context, s *standby) {
+			s.equal(results(s.DiscardAll(ctx, AllDeadLetters)), results(1, nil))
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, Options{}, 3, func(ctx context.Context, h *harness) {

@@ -202,24 +202,39 @@ func (g *group) redrive(offset ids.Offset) bool {
 	return true
 }
 
-// RedriveAll redrives the dead letters at or after the log start offset, and returns their number. It works in steps,
-// so some may have been redriven after an error. A job whose record was compacted is dropped when a poll reaches it.
-func (q Queue) RedriveAll(ctx context.Context) (int, error) {
-	return q.updateDeadLetters(ctx, (*group).redrive)
+// Seen selects the dead letters that an earlier Describe has counted.
+type Seen struct {
+	UnixMs int64 // Queue.NowMs before that call
+	Count  int   // Info.DeadLetters
 }
 
-// DiscardAll deletes the dead letters and returns their number. Some may have been deleted after an error.
-func (q Queue) DiscardAll(ctx context.Context) (int, error) {
-	return q.updateDeadLetters(ctx, func(g *group, offset ids.Offset) bool {
+// NowMs returns the Unix time that a dead letter would get now.
+func (q Queue) NowMs() int64 { return q.s.nowMs() }
+
+// AllDeadLetters selects every dead letter.
+var AllDeadLetters = Seen{UnixMs: math.MaxInt64, Count: math.MaxInt}
+
+// RedriveAll redrives the seen dead letters at or after the log start offset, and returns their number. It works in
+// steps, so some may have been redriven after an error. A job whose record was compacted is dropped when a poll reaches
+// it.
+func (q Queue) RedriveAll(ctx context.Context, seen Seen) (int, error) {
+	return q.updateDeadLetters(ctx, seen, (*group).redrive)
+}
+
+// DiscardAll deletes the seen dead letters and returns their number. Some may have been deleted after an error.
+func (q Queue) DiscardAll(ctx context.Context, seen Seen) (int, error) {
+	return q.updateDeadLetters(ctx, seen, func(g *group, offset ids.Offset) bool {
 		g.source.markLocal()
 		g.discard(offset)
 		return true
 	})
 }
 
-// updateDeadLetters calls change once for each dead letter up to the one that is last when it starts, and counts the
-// true results. It therefore ends even if jobs keep failing.
-func (q Queue) updateDeadLetters(ctx context.Context, change func(*group, ids.Offset) bool) (n int, err error) {
+// updateDeadLetters calls change once for each seen dead letter up to the one that is last when it starts, and counts
+// the true results. It therefore ends even if jobs keep failing.
+func (q Queue) updateDeadLetters(
+	ctx context.Context, seen Seen, change func(*group, ids.Offset) bool,
+) (n int, err error) {
 	const step = 5000
 	for from, end := ids.Offset(0), ids.Offset(math.MaxInt64); from < end && err == nil; {
 		err = q.change(ctx, func(m *machine) error {
@@ -235,7 +250,8 @@ func (q Queue) updateDeadLetters(ctx context.Context, change func(*group, ids.Of
 			from = end
 			for _, l := range letters {
 				from = l.Offset + 1
-				if change(g, l.Offset) {
+				// The count covers a job that has died in the same millisecond, or under a leader with a slower clock.
+				if l.UnixMs <= seen.UnixMs && n < seen.Count && change(g, l.Offset) {
 					n++
 				}
 				m.split()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/felixlog/felix/internal/budget"
@@ -22,8 +23,8 @@ func TestUnknownGroupHasNoDeadLetters(t *testing.T) {
 	run(t, Options{}, 1, func(ctx context.Context, h *harness) {
 		h.wantDead("the list is empty", "[]")
 		h.equal(results(h.Discard(ctx, 0), h.Redrive(ctx, 0, h.reader)), results(errNotDeadLetter, errNotDeadLetter))
-		h.equal(results(h.RedriveAll(ctx)), results(0, nil))
-		h.equal(results(h.DiscardAll(ctx)), results(0, nil))
+		h.equal(results(h.RedriveAll(ctx, AllDeadLetters)), results(0, nil))
+		h.equal(results(h.DiscardAll(ctx, AllDeadLetters)), results(0, nil))
 		h.expect("no request creates the group", h.info().Position, ids.NoOffset)
 	})
 }
@@ -159,10 +160,10 @@ func TestRedriveAllLeavesTheDeadLettersOfDeletedRecords(t *testing.T) {
 	run(t, Options{}, 4, func(ctx context.Context, h *harness) {
 		h.rejectNext(4)
 		h.ok(h.Term().AdvanceStart(2))
-		h.equal(results(h.RedriveAll(ctx)), results(2, nil))
+		h.equal(results(h.RedriveAll(ctx, AllDeadLetters)), results(2, nil))
 		h.wantPoll(upTo(9), "2/1 3/1")
 		h.wantDead("they can only be discarded", "[0 1]")
-		h.equal(results(h.DiscardAll(ctx)), results(2, nil))
+		h.equal(results(h.DiscardAll(ctx, AllDeadLetters)), results(2, nil))
 		h.wantDead("discarding needs no record", "[]")
 	})
 }
@@ -175,7 +176,7 @@ func TestDiscardAllEndsAtTheDeadLetterThatWasLastWhenItBegan(t *testing.T) {
 		h.claim(asSession(1, 0), 1)
 		h.wantSplit("discarding", func() {
 			h.state.Pause()
-			outcome := h.blockedCall(func() string { return fmt.Sprint(h.DiscardAll(ctx)) })
+			outcome := h.blockedCall(func() string { return fmt.Sprint(h.DiscardAll(ctx, AllDeadLetters)) })
 			rejected := h.Acknowledge(ctx, Consumer{ShareSession: 1}, []AckRange{{bulkJobs, bulkJobs, []int8{AckReject}}})
 			h.state.Resume()
 			h.ok(rejected())
@@ -190,7 +191,7 @@ func TestDiscardAllStopsWhenItsClientLeaves(t *testing.T) {
 		h.rejectNext(bulkJobs)
 		gone, cancel := context.WithCancel(ctx)
 		cancel()
-		n, err := h.DiscardAll(gone)
+		n, err := h.DiscardAll(gone, AllDeadLetters)
 		h.equal(err, context.Canceled)
 		h.expect("it stops early", n < bulkJobs, true)
 		h.expect("it counts what it has done", n+h.info().DeadLetters, bulkJobs)
@@ -202,4 +203,27 @@ func TestDeletingThousandsOfDeadLettersWritesBatchesOfLimitedSize(t *testing.T) 
 		h.rejectNext(bulkJobs)
 		h.wantSplit("deleting the group", func() { h.equal(results(h.Delete(ctx)), results(true, nil)) })
 	})
+}
+
+func TestActionsOnAllDeadLettersLeaveThoseThatWereNotSeen(t *testing.T) {
+	for name, act := range map[string]func(Queue, context.Context, Seen) (int, error){
+		"discard": Queue.DiscardAll, "redrive": Queue.RedriveAll,
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, Options{}, 4, func(ctx context.Context, h *harness) {
+				h.claim(asSession(1, 0), 4)
+				reject := func(offset ids.Offset) {
+					h.ok(h.Acknowledge(ctx, Consumer{ShareSession: 1}, []AckRange{{offset, offset, []int8{AckReject}}})())
+				}
+				reject(1)
+				reject(2)
+				seen := Seen{h.NowMs(), 2}
+				reject(3) // in the same millisecond
+				synctest.Sleep(time.Millisecond)
+				reject(0)
+				h.equal(results(act(h.Queue, ctx, seen)), results(2, nil))
+				h.wantDead("the later ones remain", "[0 3]")
+			})
+		})
+	}
 }

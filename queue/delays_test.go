@@ -90,7 +90,7 @@ func TestInvalidDeliveryTimeMakesADeadLetterThatCanBeRedriven(t *testing.T) {
 			h.wantPoll(upTo(9), "1/1")
 			want := []DeadLetter{{UnixMs: time.Now().UnixMilli(), Reason: InvalidDeliveryTime}}
 			h.equal(results(h.DeadLetters(ctx, 0, 9)), results(want, nil))
-			h.equal(results(h.RedriveAll(ctx)), "[1 <nil>]")
+			h.equal(results(h.RedriveAll(ctx, AllDeadLetters)), "[1 <nil>]")
 			h.wantPoll(upTo(9), "0/1")
 		})
 	}

@@ -140,7 +140,7 @@ func TestRedriveAndSeekFailOnceTheDeletionIsIssued(t *testing.T) {
 		h.deleting.Store(1)
 		h.equal(errors.Is(h.Redrive(ctx, 0, h.reader), errRecordGone), true)
 		h.ok(h.Redrive(ctx, 1, h.reader))
-		h.equal(results(h.RedriveAll(ctx)), "[1 <nil>]")
+		h.equal(results(h.RedriveAll(ctx, AllDeadLetters)), "[1 <nil>]")
 		h.wantDead("a dead letter that cannot be redriven stays listed", "[0]")
 		_, _, err := h.Seek(ctx, 0, false)
 		h.equal(errcode.Of(err), errcode.InvalidRequest)

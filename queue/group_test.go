@@ -79,7 +79,7 @@ func runRedriven(t *testing.T, test func(context.Context, *harness)) {
 				h.wantPoll(upTo(9), "0/1 1/1")
 				h.ok(h.Ack(ctx, 0), h.DeadLetter(ctx, 1, 1, 0))
 				h.wantPoll(upTo(9), "2/1")
-				h.equal(results(h.RedriveAll(ctx)), "[1 <nil>]")
+				h.equal(results(h.RedriveAll(ctx, AllDeadLetters)), "[1 <nil>]")
 				enter(h)
 				test(ctx, h)
 			})

@@ -48,9 +48,10 @@ func (s JobState) ValidateFilter() error {
 type JobInfo struct {
 	Offset   ids.Offset
 	State    JobState
-	Attempts uint32 // deliveries since the latest redrive; 0 for a finished job
-	DueMs    int64  // the Unix time at which a waiting job becomes ready
-	Worker   string // of a claimed job; empty if an earlier leader delivered it
+	Attempts uint32     // deliveries since the latest redrive; 0 for a finished job
+	DueMs    int64      // the Unix time at which a waiting job becomes ready
+	Worker   string     // of a claimed job; empty if an earlier leader delivered it
+	Blocker  ids.Offset // the earlier job of its key that a blocked job waits for
 	Failure  Failure
 	// These are as in the DeadLetter of a dead job.
 	Reason   Reason
@@ -267,7 +268,7 @@ func (g *group) describeJob(offset ids.Offset, nowMs int64) JobInfo {
 		info.Attempts = w.attempts
 	case g.keys.isPending(offset):
 		if g.byKey && !g.keys.runnable.Contains(offset) {
-			info.State = JobBlocked
+			info.State, info.Blocker = JobBlocked, g.keys.blockerOf(offset)
 		}
 	case dead: // this comes last, because a seek can give a dead letter a job again
 		info.State, info.Attempts, info.Reason = JobDead, letter.Attempts, letter.Reason

@@ -219,6 +219,16 @@ func (x *keyIndex) enqueue(offset ids.Offset, hash keyHash) {
 	x.advance(hash, k)
 }
 
+// blockerOf returns the job that a pending one, which is not runnable, waits for.
+func (x *keyIndex) blockerOf(offset ids.Offset) ids.Offset {
+	b := x.block(offset)
+	k := x.keys[b.hashes[b.index(bitOf(offset))]]
+	if k.active != ids.NoOffset {
+		return k.active
+	}
+	return k.pending[0]
+}
+
 // take removes a pending job. That takes linear time unless it is the lowest of its key.
 // With activate, the job must be runnable, and holds its key until release is called.
 func (x *keyIndex) take(offset ids.Offset, activate bool) (redriven bool) {

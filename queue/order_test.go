@@ -130,7 +130,7 @@ func TestRedrivenJobWaitsForItsKey(t *testing.T) {
 		h.wantPoll(upTo(9), "0/1")
 		h.ok(h.DeadLetter(ctx, 0, 1, 0))
 		h.wantPoll(upTo(9), "1/1")
-		h.equal(results(h.RedriveAll(ctx)), "[1 <nil>]")
+		h.equal(results(h.RedriveAll(ctx, AllDeadLetters)), "[1 <nil>]")
 		h.wantPoll(upTo(9), "")
 		h.equal(h.Ack(ctx, 0), errNotDelivered)
 		h.ok(h.Ack(ctx, 1))
@@ -418,7 +418,7 @@ func TestScanOfDueJobsHandlesEachByItsOwnRecord(t *testing.T) {
 			h.publishKeys(strings.Repeat("unreadable", 200))
 			h.publishKeys("readable@1s")
 			h.wantPoll(upTo(9), "")
-			h.equal(results(h.RedriveAll(ctx)), "[1 <nil>]")
+			h.equal(results(h.RedriveAll(ctx, AllDeadLetters)), "[1 <nil>]")
 			h.reader[0] = true
 			time.Sleep(time.Second)
 			got := h.pollOutcome(ctx, PollRequest{MaxRecords: 9, Reader: h.interruptedReader(func() {

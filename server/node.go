@@ -250,6 +250,7 @@ func (n *Node) serveCalls(ctx context.Context) {
 	}.Serve(n.rpc))
 	n.tasks.onStop(action.Node{
 		Broker: n.broker, Queues: n.services.queues, MaxDecodedBytes: n.maxStoredDecodedBytes(),
+		CacheKeys: func(id ids.ShardID) (int64, bool) { return n.services.caches.Keys(id) },
 	}.Serve(n.rpc))
 	lags := n.services.lags
 	lags.Queues = n.services.localQueues.EachLag

@@ -24,6 +24,8 @@ var (
 type Node struct {
 	Broker *broker.Broker
 	Queues *service.Queues
+	// CacheKeys returns an upper limit for the keys of a cache's shard, or false if that is not loaded.
+	CacheKeys func(ids.ShardID) (int64, bool)
 	// MaxDecodedBytes limits the decompressed size of a stored batch.
 	MaxDecodedBytes int
 }
@@ -65,6 +67,14 @@ func (h handler) inspect(ctx context.Context, _ ids.NodeID, q ShardQuery) (s Sha
 		return s, err
 	}
 	s.Offset = min(max(s.Requested, s.Start), s.End)
+	if h.Broker.Image().CacheByID(q.Shard.Topic) != nil {
+		keys, loaded := h.CacheKeys(q.Shard)
+		if !loaded {
+			keys = int64(s.End - s.Start) // each key has a record
+		}
+		s.Records = apitypes.RecordCount{Count: keys, AtMost: true}
+		return s, nil
+	}
 	tallies, err := h.tallies(ctx, shard, s.Offset)
 	if err != nil {
 		return s, err
@@ -138,6 +148,8 @@ func (h handler) resolve(
 			return s.End, err
 		}
 		return min(found.Offset, s.End), err
+	case positionLocal:
+		return shard.Bounds().LocalStart, nil
 	case positionSize:
 		return sizeOffset(shard, s.Start, s.End, int(min(value, math.MaxInt-1))), nil
 	case apitypes.PositionShift:

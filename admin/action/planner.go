@@ -1,6 +1,7 @@
 package action
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -23,7 +25,7 @@ type Planner struct {
 	Image    *metadata.Image
 	Identity *auth.Identity
 	DryRun   bool
-	// Unconditional means that the caller accepts any effect on a topic, and reads no result, so nothing is counted.
+	// Unconditional means that the caller accepts any effect, and reads no result, so nothing is counted.
 	Unconditional bool
 	Now           func() time.Time
 	Shards        Shards
@@ -83,6 +85,16 @@ func (x *Planner) SeenTopic(namespace, name, seenID string) (*metadata.Topic, er
 		return nil, Changed("%s was deleted and created again since the preview", t.FullName())
 	}
 	return t, nil
+}
+
+// simulate returns the metadata that cmd would lead to, or the error that proposing it would return.
+func (x *Planner) simulate(cmd metadata.Command) (*metadata.Image, error) {
+	after, res := controller.Execute(x.Image, cmd)
+	err := res.Err
+	for _, item := range res.Items {
+		err = cmp.Or(err, item.Err)
+	}
+	return after, err
 }
 
 // exceeds reports whether a number of jobs may be more than the caller accepts.

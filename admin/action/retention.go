@@ -1,7 +1,6 @@
 package action
 
 import (
-	"cmp"
 	"slices"
 	"sync"
 	"time"
@@ -9,7 +8,6 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 	"github.com/felixlog/felix/queue/queuetypes"
@@ -46,11 +44,7 @@ func (x *Planner) ChangeDefaults(
 func (x *Planner) changeRetention(
 	cmd metadata.Command, topics []*metadata.Topic, e *apitypes.ChangeEffect, acceptedJobs int64, maxRecords *int64,
 ) error {
-	after, res := controller.Execute(x.Image, cmd)
-	err := res.Err
-	for _, item := range res.Items {
-		err = cmp.Or(err, item.Err)
-	}
+	after, err := x.simulate(cmd)
 	e.DryRun = x.DryRun
 	if err != nil {
 		return err
@@ -109,13 +103,23 @@ func newCuts(before, after *metadata.Topic, now time.Time) (cuts []apitypes.Posi
 	if to.CleanupCompact && !from.CleanupCompact {
 		return []apitypes.Position{{Kind: apitypes.PositionLatest}}
 	}
+	if from.RemoteStorage && !to.RemoteStorage {
+		cuts = append(cuts, apitypes.Position{Kind: positionLocal})
+	}
+	if to.CleanupCompact && to.MinCompactionLagMs < from.MinCompactionLagMs {
+		cuts = append(cuts, positionOfAge(now, to.MinCompactionLagMs))
+	}
 	if lowers(before, after, from.RetentionBytes, to.RetentionBytes) {
 		cuts = append(cuts, apitypes.Position{Kind: positionSize, Value: to.RetentionBytes})
 	}
 	if lowersAge(before, after) {
-		cuts = append(cuts, apitypes.Position{Kind: apitypes.PositionTime, Value: max(now.UnixMilli()-to.RetentionMs, 0)})
+		cuts = append(cuts, positionOfAge(now, to.RetentionMs))
 	}
 	return cuts
+}
+
+func positionOfAge(now time.Time, ageMs int64) apitypes.Position {
+	return apitypes.Position{Kind: apitypes.PositionTime, Value: max(now.UnixMilli()-ageMs, 0)}
 }
 
 // describeCuts returns an upper limit for the records below the positions of cuts, or -1 if it is unknown, and a phrase
@@ -200,7 +204,10 @@ func (x *Planner) delayedWithoutQueue(t *metadata.Topic, states []ShardState) (j
 // endangersJobs reports whether retention or compaction can delete an unfinished job earlier after a change.
 func endangersJobs(before, after *metadata.Topic) bool {
 	from, to := before.Config, after.Config
-	if lowers(before, after, from.RetentionBytes, to.RetentionBytes) || to.CleanupCompact && !from.CleanupCompact {
+	if lowers(before, after, from.RetentionBytes, to.RetentionBytes) || from.RemoteStorage && !to.RemoteStorage {
+		return true
+	}
+	if to.CleanupCompact && (!from.CleanupCompact || to.MinCompactionLagMs < from.MinCompactionLagMs) {
 		return true
 	}
 	// A job expires only once it is too old, and also outside the bytes that are kept for jobs.

@@ -32,8 +32,11 @@ type Shards interface {
 	Apply(ctx context.Context, change ShardChange) error
 }
 
-// positionSize is the kind of a position after which a shard has at most Value bytes. The API does not accept it.
-const positionSize = "size"
+// Kinds of positions that the API does not accept.
+const (
+	positionSize  = "size"  // a shard has at most Value bytes after it
+	positionLocal = "local" // the records before it are only in the object store
+)
 
 // ShardQuery asks what a shard has below a position.
 type ShardQuery struct {

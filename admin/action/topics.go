@@ -66,8 +66,9 @@ func (x *Planner) planTrim(t *metadata.Topic, s apitypes.Selection, out *apitype
 	out.Request.Offsets = map[int32]int64{}
 	for i, state := range states {
 		shard := queries[i].Shard
-		// Trimming to the end instead would turn a mistyped offset into the deletion of everything.
-		if state.Requested > state.End {
+		// Trimming to the end instead would turn a mistyped offset into the deletion of everything. An empty partition
+		// has nothing to lose.
+		if state.Requested > state.End && state.End > state.Start {
 			return nil, badRequest("partition %d of %s ends at offset %d: choose a lower offset or other partitions",
 				shard.Partition, t.FullName(), state.End)
 		}

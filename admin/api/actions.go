@@ -29,11 +29,18 @@ func actionRoutes() []route {
 			"Read on the Kafka group and on its topics"),
 		act(tenant+"/delete-group", deleteGroup, "Delete a Kafka group with its offsets or queues",
 			"Delete on the Kafka group; for a share group, also Read on its topics"),
+		act(tenant+"/namespaces/{namespace}/caches/{cache}/delete", removeCache,
+			"Delete a cache, unless that loses more than the caller accepts", "cache.manage on the cache"),
+		act(tenant+"/namespaces/{namespace}/delete", removeNamespace,
+			"Delete a namespace, unless that loses more than the caller accepts", "ns.manage on the namespace"),
 	}
+	tenants := act(tenant+"/delete", removeTenant,
+		"Delete a tenant, unless that loses more than the caller accepts", "tenant.manage on cluster:*")
+	tenants.auth = authOperator
 	defaults := act("/v1/topic-defaults/change", changeTopicDefaults,
 		"Change the cluster-wide defaults of topic configs", "node.manage on cluster:*")
 	defaults.auth, defaults.extraErrors = authAnyTenant, []int{http.StatusConflict}
-	return append(routes, defaults)
+	return append(routes, tenants, defaults)
 }
 
 // act returns the route of an action. run authorizes the request, and passes it to the planner.
@@ -61,6 +68,7 @@ func (c *call) planner() *action.Planner {
 	opts := &c.server.opts
 	p := &action.Planner{
 		Context: c.ctx, Image: c.image, Identity: c.identity, DryRun: c.previews, Now: opts.Now, Shards: opts.Shards,
+		Unconditional: c.route.method != http.MethodPost, // DELETE and PATCH have no guards
 		Forbid: func(missing auth.Action, object string) error {
 			return &action.Error{Status: http.StatusForbidden, Code: codeForbidden, Message: c.forbid(missing, object).Error()}
 		},

@@ -152,12 +152,3 @@ func patchCache(c *call) (response, error) {
 	}
 	return ok(cacheOf(item.Cache)), nil
 }
-
-func deleteCache(c *call) (response, error) {
-	k, err := c.cache()
-	if err != nil {
-		return response{}, err
-	}
-	// Delete by ID, in case the cache is concurrently re-created under the same name.
-	return c.execute(metadata.DeleteCache{Tenant: k.Tenant, Namespace: k.Namespace, Name: k.Name, ID: k.ID})
-}

@@ -123,8 +123,15 @@ var endpoints = map[string]endpoint{
 	"POST /v1/tenants": {
 		body: `{"tenant_id":"other"}`, missingBody: `{"tenant_id":"new"}`, perm: permOperator, ok: 409, absent: 201,
 	},
-	"GET /v1/tenants/{tenant}":    {perm: permOperator, ok: 200},
-	"DELETE /v1/tenants/{tenant}": {perm: permOperator, ok: 204},
+	"GET /v1/tenants/{tenant}":         {perm: permOperator, ok: 200},
+	"DELETE /v1/tenants/{tenant}":      {perm: permOperator, ok: 204},
+	"POST /v1/tenants/{tenant}/delete": {query: "?dry_run=true", body: `{}`, perm: permOperator, ok: 200},
+	"POST /v1/tenants/{tenant}/namespaces/{namespace}/delete": {
+		exists: "ns", missing: "n9", query: "?dry_run=true", body: `{}`, perm: permNS, ok: 200, absent: 404,
+	},
+	"POST /v1/tenants/{tenant}/namespaces/{namespace}/caches/{cache}/delete": {
+		exists: "ns c", missing: "ns x", query: "?dry_run=true", body: `{}`, perm: permCache, ok: 200, absent: 404,
+	},
 
 	"GET /v1/tenants/{tenant}/namespaces":  {perm: permNS, ok: 200},
 	"POST /v1/tenants/{tenant}/namespaces": {body: `{"namespace":"n2"}`, perm: permN2, ok: 201},

@@ -111,7 +111,8 @@ func credentialUnconfirmed() *apiError {
 	return newError(http.StatusServiceUnavailable, codeUnavailable, "%s", access.ErrUnconfirmed)
 }
 
+const noResponse = "the metadata log did not respond in time"
+
 func unavailable() *apiError {
-	return newError(http.StatusServiceUnavailable, codeUnavailable,
-		"the metadata log did not respond in time; the change may still take effect")
+	return newError(http.StatusServiceUnavailable, codeUnavailable, noResponse)
 }

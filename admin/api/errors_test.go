@@ -183,3 +183,22 @@ func TestErrorMessagesOmitThePackageName(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestOnlyAFailedChangeMayStillTakeEffect(t *testing.T) {
+	r := newFixture(t, func(o *Options) { o.Controller = unsynced{o.Controller} })
+	for method, want := range map[string]bool{http.MethodGet: false, http.MethodDelete: true} {
+		res := r.do(method, "/v1/tenants/acme/users/nobody", r.rbacAdminToken(acme), "")
+		if res.status != http.StatusServiceUnavailable || strings.Contains(res.text, "take effect") != want {
+			t.Errorf("%s: got %s", method, res)
+		}
+	}
+}
+
+// unsynced is a controller without a majority.
+type unsynced struct{ Controller }
+
+func (unsynced) Sync(context.Context) error { return context.DeadlineExceeded }
+
+func (unsynced) Propose(context.Context, metadata.Command) (metadata.Result, error) {
+	return metadata.Result{}, context.DeadlineExceeded
+}

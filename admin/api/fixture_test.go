@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
 	"go.uber.org/zap"
@@ -271,7 +272,8 @@ func checkJSON(t *testing.T, got testResponse, want string) {
 	if err := json.Unmarshal([]byte(got.text), &b); err != nil {
 		t.Fatalf("%q: %v", got.text, err)
 	}
-	if diff := cmp.Diff(a, b); diff != "" {
+	random := cmpopts.IgnoreMapEntries(func(name string, _ any) bool { return name == "topic_id" })
+	if diff := cmp.Diff(a, b, random); diff != "" {
 		t.Errorf("want -, got +: %s", diff)
 	}
 }

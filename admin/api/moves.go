@@ -228,6 +228,13 @@ func cancelMove(c *call) (response, error) {
 	if !s.partition().Moving() {
 		return response{}, newError(http.StatusConflict, codeNotMoving, "the shard is not moving")
 	}
+	for _, b := range s.partition().Origin() {
+		n, _ := c.image.Node(b)
+		if n.Draining && !slices.Contains(s.partition().Target(), b) && !c.image.PlacementPaused() {
+			return response{}, newError(http.StatusConflict, codeDraining, "the move would start again at once, because "+
+				"%s is draining: end the drain first with felixctl node undrain, or pause placement", n.ID)
+		}
+	}
 	return c.move(s, s.partition().Origin(), metadata.MoveRollback, apitypes.MoveResult{Step: stepCancel})
 }
 

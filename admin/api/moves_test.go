@@ -50,6 +50,17 @@ func TestMoveStartsShowsProgressAndIsCancelled(t *testing.T) {
 	r.operate(`POST /v1/placement/throttle {"copies_paused":true}`, 200, `"bytes_per_second":5,"copies_paused":true`)
 }
 
+func TestMoveOfADrainIsCancelledOnlyWhilePlacementIsPaused(t *testing.T) {
+	r := newFixtureWithDownNode(t)
+	r.operate("POST /v1/nodes/node-1/drain", 200, "")
+	r.propose(metadata.MoveShards{Moves: []metadata.ShardMove{
+		{Topic: ids.TopicID{1}, From: []ids.BrokerID{1}, To: []ids.BrokerID{3}, Reason: metadata.MoveDrain},
+	}})
+	r.operate("DELETE /v1/shard-moves/acme/ns/s0/0", 409, "node-1 is draining: end the drain first")
+	r.operate("POST /v1/placement/pause {}", 200, "")
+	r.operate("DELETE /v1/shard-moves/acme/ns/s0/0", 200, `"replicas":["node-1"]`)
+}
+
 func TestMovePlacesACacheThatWasNeverUsed(t *testing.T) {
 	r := newFixtureWithDownNode(t, func(o *Options) { o.MoveLimits.Cluster = 1 })
 	cache := metadata.NewCache{Tenant: "acme", Namespace: "ns", Name: "c", ID: ids.TopicID{99}, Shards: 1, ReplicationFactor: 1}

@@ -240,6 +240,9 @@ func TestNetworkResponsesMatchOpenAPI(t *testing.T) {
 func (r *fixture) callOverNetwork(addr string, rt *route, key string, missing bool) {
 	r.t.Helper()
 	path, body := endpoints[rt.method+" "+rt.path].expand(rt.path, key, missing)
+	if strings.HasSuffix(path, "/delete") { // the later routes need the resource
+		path += "?dry_run=true"
+	}
 	token := r.tokenFor(rt)
 	req, err := http.NewRequestWithContext(r.t.Context(), rt.method, "http://"+addr+path, strings.NewReader(body))
 	if err != nil {

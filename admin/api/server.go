@@ -236,6 +236,9 @@ func (s *Server) serve(t *router, w http.ResponseWriter, r *http.Request) {
 	}
 	if err != nil {
 		e := toAPIError(err)
+		if e.message == noResponse && r.Method != http.MethodGet && r.URL.Query().Get("dry_run") != "true" {
+			e = newError(e.status, e.code, noResponse+"; the change may still take effect")
+		}
 		if e.status >= http.StatusInternalServerError {
 			s.peerLog.Warn("request failed", zap.String("method", r.Method), zap.String("route", template),
 				zap.Int("status", e.status), zap.Error(err))

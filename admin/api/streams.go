@@ -19,8 +19,8 @@ import (
 func (c *call) streamOf(t *metadata.Topic) apitypes.Stream {
 	b := apitypes.Stream{
 		TenantID: t.Tenant, Namespace: t.Namespace, Stream: t.Name, Kind: t.Kind.String(), Shards: len(t.Partitions),
-		ReplicationFactor: t.ReplicationFactor,
-		Delivery:          t.Delivery.String(), Durable: t.Durable, Partitioner: t.Routing.String(), Tiered: t.Tiered(),
+		ReplicationFactor: t.ReplicationFactor, TopicID: t.ID.String(),
+		Delivery: t.Delivery.String(), Durable: t.Durable, Partitioner: t.Routing.String(), Tiered: t.Tiered(),
 	}
 	if !c.deniedConfigs(t) {
 		addSettings(&b, t)
@@ -388,9 +388,7 @@ func patchStream(c *call) (response, error) {
 
 // patchTopic applies cmd to t whatever it deletes, and returns the changed topic.
 func (c *call) patchTopic(t *metadata.Topic, cmd metadata.Command) (*metadata.Topic, error) {
-	planner := c.planner()
-	planner.Unconditional = true
-	_, err := planner.ChangeTopic(t, cmd, new(apitypes.TopicChangeRequest))
+	_, err := c.planner().ChangeTopic(t, cmd, new(apitypes.TopicChangeRequest))
 	return cmp.Or(c.server.opts.Controller.Image().TopicByID(t.ID), t), err
 }
 
@@ -415,8 +413,6 @@ func deleteStream(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	planner := c.planner()
-	planner.Unconditional = true
-	_, err = planner.DeleteTopic(t, new(apitypes.TopicDeletionRequest))
+	_, err = c.planner().DeleteTopic(t, new(apitypes.TopicDeletionRequest))
 	return noContent(), err
 }

@@ -65,13 +65,3 @@ func checkDisplayName(name string) error {
 	}
 	return nil
 }
-
-func deleteTenant(c *call) (response, error) {
-	if err := c.authorizeOperator(); err != nil {
-		return response{}, err
-	}
-	if o := c.identity.Origin; c.identity.Tenant == c.params["tenant"] && o != nil && o.Credential+o.Issuer != "" {
-		return response{}, lockout("delete the tenant as an operator of another tenant")
-	}
-	return c.execute(metadata.DeleteTenant{Name: c.params["tenant"]})
-}

@@ -25,9 +25,10 @@ const (
 type entryPage struct {
 	Cache cacheInfo
 	cacheEntry
-	Editable bool   // a text area preserves the value
-	Text     string // the value, if it is editable
-	Counter  *int64
+	Editable   bool   // a text area preserves the value
+	Text       string // the value, if it is editable
+	Counter    *int64
+	CounterTTL time.Duration // 0 if it never expires
 }
 
 func loadEntry(r *request) (_ any, err error) {
@@ -53,6 +54,9 @@ func loadEntry(r *request) (_ any, err error) {
 	switch sum, err := cache.Counter(r.ctx, page.Key); {
 	case err == nil:
 		page.Counter = &sum
+		if ttl, _ := cache.CounterTTL(r.ctx, page.Key); ttl > 0 { // it may have expired meanwhile
+			page.CounterTTL = ttl.Truncate(time.Second) + time.Second
+		}
 	case !errors.Is(err, client.ErrCacheMiss) && page.Cache.Durable:
 		return nil, err
 	}
@@ -95,11 +99,19 @@ func enteredTTL(r *request) string {
 	return ""
 }
 
-// putEntry stores a value unless the key has changed since the form was loaded. Without a version, the key must be new.
-func putEntry(r *request) (outcome, error) {
+func parseTTL(r *request) (time.Duration, error) {
 	ttl, err := units.ParseDuration(cmp.Or(enteredTTL(r), "0"))
 	if err != nil {
-		return outcome{}, invalid("Enter a TTL such as 90s, 30m or 24h, or leave it empty for a key that never expires.")
+		return 0, invalid("Enter a TTL such as 90s, 30m or 24h, or leave it empty for a key that never expires.")
+	}
+	return ttl, nil
+}
+
+// putEntry stores a value unless the key has changed since the form was loaded. Without a version, the key must be new.
+func putEntry(r *request) (outcome, error) {
+	ttl, err := parseTTL(r)
+	if err != nil {
+		return outcome{}, err
 	}
 	version, err := r.number("version", client.NoVersion)
 	if err != nil {
@@ -110,6 +122,11 @@ func putEntry(r *request) (outcome, error) {
 		return outcome{}, err
 	}
 	key := r.raw("key")
+	if ttl > 0 && r.value("ttl") == r.value("old_ttl") { // time has passed since the form showed it
+		if left, err := cache.TTL(r.ctx, key); err == nil {
+			ttl = left
+		}
+	}
 	switch applied, _, err := cache.PutIf(r.ctx, key, []byte(r.textArea("value")), ttl, version); {
 	case err != nil:
 		return outcome{}, r.cacheError(err, auth.CacheWrite)
@@ -147,6 +164,35 @@ func addToCounter(r *request) (outcome, error) {
 	}
 	sum, err := cache.Add(r.ctx, r.raw("key"), delta)
 	return outcome{message: "The counter is now " + formatCount(sum) + "."}, r.cacheError(err, auth.CacheWrite)
+}
+
+func expireCounter(r *request) (outcome, error) {
+	ttl, err := parseTTL(r)
+	if err != nil {
+		return outcome{}, err
+	}
+	cache, err := r.cache()
+	if err != nil {
+		return outcome{}, err
+	}
+	if err = cache.ExpireCounter(r.ctx, r.raw("key"), ttl); errors.Is(err, client.ErrCacheMiss) {
+		return outcome{}, errNoCounter
+	}
+	return outcome{message: "Set the counter's TTL."}, r.cacheError(err, auth.CacheWrite)
+}
+
+var errNoCounter = notFound("The counter does not exist. It may have expired.")
+
+func deleteCounter(r *request) (outcome, error) {
+	cache, err := r.cache()
+	if err != nil {
+		return outcome{}, err
+	}
+	existed, err := cache.DeleteCounter(r.ctx, r.raw("key"))
+	if err == nil && !existed {
+		return outcome{}, errNoCounter
+	}
+	return outcome{message: "Deleted the counter " + r.raw("key") + "."}, r.cacheError(err, auth.CacheWrite)
 }
 
 func downloadEntry(r *request) error {

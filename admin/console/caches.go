@@ -42,6 +42,16 @@ func cacheScreens() []screen {
 					},
 					run: addToCounter,
 				},
+				"expire-counter": {
+					command: func(r *request) command {
+						return r.cacheCommand("counter", "expire").arg(r.raw("key")).arg(cmp.Or(enteredTTL(r), "never"))
+					},
+					run: expireCounter,
+				},
+				"delete-counter": {
+					command: func(r *request) command { return r.cacheCommand("counter", "del").arg(r.raw("key")) },
+					confirm: func(r *request) string { return r.value("key") }, run: deleteCounter,
+				},
 			},
 		},
 		{path: path + "/download", section: "caches", serve: download(downloadEntry)},
@@ -92,10 +102,24 @@ func createCache(r *request) (outcome, error) {
 		r.create(r.namespacePath("caches"), in, "cache "+in.Cache)
 }
 
+func (r *request) cacheDeletionPath() string {
+	return r.namespacePath("caches", r.path("cache"), "delete")
+}
+
+// CacheDeletion returns the preview of the deletion of the page's cache.
+func (v *view) CacheDeletion() preview {
+	var out apitypes.ScopeDeletion
+	return v.request.dryRun(v.request.cacheDeletionPath(), out.Request, &out, &out.Effect, &out.Request)
+}
+
 func deleteCache(r *request) (outcome, error) {
+	var req apitypes.ScopeDeletionRequest
+	if err := r.previewed(&req); err != nil {
+		return outcome{}, err
+	}
 	next := link("caches") + "?ns=" + url.QueryEscape(r.namespace())
 	return outcome{message: "Deleted cache " + r.path("cache") + ".", next: next},
-		r.rest(http.MethodDelete, r.namespacePath("caches", r.path("cache")), nil, nil)
+		r.rest(http.MethodPost, r.cacheDeletionPath(), req, nil)
 }
 
 // cacheInfo describes the cache of a page.

@@ -11,7 +11,10 @@ import (
 )
 
 // command is a felixctl command line. Its methods return a modified copy.
-type command struct{ name, args, flags []string }
+type command struct {
+	name, args, flags []string
+	before            string // the lines that precede it
+}
 
 func felixctl(subcommand ...string) command { return command{name: subcommand} }
 
@@ -41,6 +44,14 @@ func (c command) on(name string, set bool) command {
 	return c
 }
 
+// after returns c as the line that follows previous, which may be the zero value.
+func (c command) after(previous command) command {
+	if previous.name != nil {
+		c.before = previous.String() + "\n"
+	}
+	return c
+}
+
 // scoped adds the request's namespace to a cache command, unless it is felixctl's default.
 func (r *request) scoped(c command) command {
 	if r.namespace() == "default" {
@@ -61,7 +72,7 @@ func (c command) String() string {
 	for i, w := range words {
 		words[i] = quoteWord(w)
 	}
-	return "felixctl " + strings.Join(words, " ")
+	return c.before + "felixctl " + strings.Join(words, " ")
 }
 
 func quoteWord(word string) string {

@@ -84,6 +84,7 @@ type Console struct {
 	handler  func() http.Handler // built on first use
 	rates    rateTracker
 	history  rateHistory
+	drains   drainTotals
 
 	reads, transfers *budget.Pool   // slots for reading records, and for downloads and large forms
 	largeBatch       chan struct{}  // semaphore for decompressing a large batch; it requires a slot of reads

@@ -165,10 +165,14 @@ func decodePositions(text string) (positions []int64, err error) {
 type shardFailure struct {
 	Shards  []int32
 	Message string
+	Held    int64 // the offsets of the other shards that open transactions hold back
 }
 
 func (s *scanner) failure() (f shardFailure) {
 	for _, c := range s.cursors {
+		if c.shard.Err == nil {
+			f.Held += c.shard.Held
+		}
 		if c.err != nil {
 			f.Shards, f.Message = append(f.Shards, c.shard.Shard), messageOf(c.err)
 		} else if c.deleted {

@@ -3,7 +3,9 @@ package console
 import (
 	"cmp"
 	"context"
+	"encoding/json/v2"
 	"fmt"
+	"net/http"
 	"strings"
 	"sync/atomic"
 
@@ -23,6 +25,27 @@ type deadLetterList struct {
 	Letters []deadLetter
 	Search  jobSearch
 	Problem string // why a search is incomplete
+}
+
+// seenLetters holds what a page has shown of a shard's dead letters.
+type seenLetters struct {
+	Shard         uint32
+	Count, UnixMs int64
+}
+
+// All returns the preview of an action on all dead letters. format has a verb for their number.
+func (list deadLetterList) All(format string) preview {
+	var seen []seenLetters
+	var total int64
+	for shard, info := range list.infos {
+		if total += info.DeadLetters; info.DeadLetters > 0 {
+			seen = append(seen, seenLetters{uint32(shard), info.DeadLetters, info.UnixMs})
+		}
+	}
+	text, err := json.Marshal(seen)
+	p := preview{Request: string(text), Error: messageOf(err)}
+	p.Summary = fmt.Sprintf(format, plural(total, "dead letter"))
+	return p
 }
 
 func loadDeadLetters(r *request) (any, error) {
@@ -113,12 +136,12 @@ func deadLetterActions() map[string]action {
 		},
 		"redrive-all": {
 			command: func(r *request) command { return r.queueCommand("redrive").on("all", true) },
-			run:     func(r *request) (outcome, error) { return r.updateAllJobs(redriven, (*client.Queue).RedriveAll) },
+			run:     func(r *request) (outcome, error) { return r.updateAllJobs(redriven, (*client.Queue).RedriveSeen) },
 		},
 		"discard-all": {
 			command: func(r *request) command { return r.queueCommand("discard").on("all", true).on("yes", true) },
 			confirm: func(r *request) string { return r.path("group") },
-			run:     func(r *request) (outcome, error) { return r.updateAllJobs(discarded, (*client.Queue).DiscardAll) },
+			run:     func(r *request) (outcome, error) { return r.updateAllJobs(discarded, (*client.Queue).DiscardSeen) },
 		},
 	}
 }
@@ -145,7 +168,7 @@ func (r *request) jobsCommand(name string) command {
 	return c
 }
 
-// updateJobs applies act to the selected dead letters, and stops at the first error.
+// updateJobs applies act to each selected dead letter.
 func (r *request) updateJobs(
 	done string, act func(*client.Queue, context.Context, uint32, int64) error,
 ) (outcome, error) {
@@ -157,28 +180,34 @@ func (r *request) updateJobs(
 	if err != nil {
 		return outcome{}, err
 	}
-	for i, name := range names {
+	var changed, failures []string
+	for _, name := range names {
 		job, err := parseJob(name)
 		if err == nil {
 			err = act(q, r.ctx, job.Shard, job.Offset)
 		}
-		if err != nil && i > 0 {
-			err = invalid(done+" Job %s failed: %s", describeJobs(names[:i]), name, messageOf(err))
-		}
-		if err != nil {
+		switch {
+		case err == nil:
+			changed = append(changed, name)
+		case len(names) == 1, len(changed) == 0 && statusOf(err) == http.StatusForbidden:
 			return outcome{}, err
+		default:
+			failures = append(failures, "Job "+name+" failed: "+messageOf(err))
 		}
 	}
-	next := (&view{request: r}).With("dialog", "", "job", "", formIDField, "")
+	if len(failures) > 0 {
+		return outcome{}, invalid(done+" %s", describeJobs(changed), strings.Join(failures, " "))
+	}
+	next := (&view{request: r}).With("job", "", formIDField, "")
 	return outcome{message: fmt.Sprintf(done, describeJobs(names)), next: next}, nil
 }
 
-// updateAllJobs applies act to every shard of the queue.
+// updateAllJobs applies act to the dead letters that the form's page has counted.
 func (r *request) updateAllJobs(
-	done string, act func(*client.Queue, context.Context, uint32) (int, error),
+	done string, act func(*client.Queue, context.Context, uint32, client.QueueInfo) (int, error),
 ) (outcome, error) {
-	q, err := r.describeQueue()
-	if err != nil {
+	var seen []seenLetters
+	if err := r.previewed(&seen); err != nil {
 		return outcome{}, err
 	}
 	handle, err := r.queue(auth.ManageQueue)
@@ -186,10 +215,10 @@ func (r *request) updateAllJobs(
 		return outcome{}, err
 	}
 	var total atomic.Int64
-	err = tryInParallel(len(q.Shards), func(i int) error {
-		n, err := act(handle, r.ctx, uint32(i))
+	err = tryInParallel(len(seen), func(i int) error {
+		n, err := act(handle, r.ctx, seen[i].Shard, client.QueueInfo{DeadLetters: seen[i].Count, UnixMs: seen[i].UnixMs})
 		total.Add(int64(n))
 		return err
 	})
-	return outcome{message: fmt.Sprintf(done, plural(total.Load(), "job")), next: q.Link() + "/dead-letters"}, err
+	return outcome{message: fmt.Sprintf(done, plural(total.Load(), "job")), next: r.queueLink() + "/dead-letters"}, err
 }

@@ -129,6 +129,7 @@ func (r *request) undecodedNotice(t tally) undecodedNotice {
 	notice, query := undecodedNotice{tally: t}, r.http.URL.Query()
 	if r.value("undecoded") == "" {
 		query.Set("undecoded", "1")
+		query.Del("found")
 		notice.Link = link("streams", r.namespace(), r.path("stream")) + "?" + query.Encode()
 	}
 	return notice

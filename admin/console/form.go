@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"net/http"
 	"strings"
@@ -79,13 +80,15 @@ func (r *request) submit() error {
 	out, repeated, err := r.runOnce(a)
 	if errors.Is(err, errSessionEnded) || err != nil && r.session.ctx.Err() != nil {
 		return errSessionEnded
+	} else if _, explained := errors.AsType[*problem](err); !explained && errors.Is(err, context.DeadlineExceeded) {
+		return r.show(unavailable("%s The change may still take effect.", messageOf(err)))
 	} else if err != nil {
 		return r.show(err)
 	}
 	r.session.swapFlash(&flash{
 		Message: out.message, Secret: out.secret, KeyPair: out.keyPair, Command: command, Repeated: repeated,
 	})
-	r.redirect(cmp.Or(out.next, (&view{request: r}).With("dialog", "")))
+	r.redirect(cmp.Or(out.next, (&view{request: r}).With()))
 	return nil
 }
 
@@ -95,8 +98,9 @@ func (r *request) forced() bool { return r.value("force") != "" }
 // form is the state of one form, for templates.
 type form struct {
 	Action string
-	Failed bool // the form was submitted and failed
-	Risky  bool // the user may override the failure
+	Failed bool   // the form was submitted and failed
+	Risky  bool   // the user may override the failure
+	Warned string // see warning
 	URL    string
 
 	Label, Text string // set by Submit and Confirm
@@ -111,6 +115,9 @@ func (v *view) Form(name string) form {
 	if v.failure != nil && v.request.http.PostForm.Get("action") == name {
 		f.Failed = true
 		f.Risky = statusOf(v.failure) == http.StatusPreconditionRequired
+		if w, ok := errors.AsType[*warning](v.failure); ok {
+			f.Warned = w.request
+		}
 	}
 	return f
 }

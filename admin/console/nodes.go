@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
@@ -30,8 +31,16 @@ func nodeScreens() []screen {
 		},
 		{
 			path: "/nodes/{id}/drain", section: "nodes", template: "node-drain",
-			load:    func(r *request) (any, error) { return r.previewDrain() },
-			actions: map[string]action{"drain": {command: nodeCommand("drain", true), confirm: id, run: drainNode}},
+			load: func(r *request) (any, error) {
+				change, err := r.previewDrain()
+				return &change, err
+			},
+			actions: map[string]action{"drain": {
+				command: func(r *request) command {
+					return nodeCommand("drain", true)(r).on("force", cmp.Or(r.value("unplaceable"), "0") != "0")
+				},
+				confirm: id, run: drainNode,
+			}},
 		},
 		{path: "/moves", section: "nodes", template: "moves", load: loadMoves, actions: moveActions()},
 	}
@@ -43,6 +52,8 @@ type member struct {
 	apitypes.PlacedNode // zero unless it is a broker
 
 	Disk diskUsage
+	// Total is the most shards that this console has seen remaining in the drain. The cluster does not store it.
+	Total int64
 }
 
 // State returns the lifecycle, corrected by the node's own response. The metadata lags while a lease runs out, and
@@ -63,6 +74,9 @@ func (m member) Draining() bool { return m.Placement.Remaining != nil }
 
 // Remaining returns the number of shards that a drain has yet to move.
 func (m member) Remaining() int64 { return int64(*cmp.Or(m.Placement.Remaining, new(0))) }
+
+// Done returns the number of shards that a drain has moved.
+func (m member) Done() int64 { return m.Total - m.Remaining() }
 
 // Tone returns the class of the state's badge.
 func (m member) Tone() string {
@@ -90,7 +104,9 @@ func (r *request) listNodes() ([]member, error) {
 	}
 	byID := map[string]member{}
 	for _, b := range brokers {
-		byID[b.Node.NodeID] = member{apitypes.NodeHealth{NodeID: b.Node.NodeID, Zone: b.Node.Spec.Zone}, b, diskUsage{}}
+		byID[b.Node.NodeID] = member{
+			NodeHealth: apitypes.NodeHealth{NodeID: b.Node.NodeID, Zone: b.Node.Spec.Zone}, PlacedNode: b,
+		}
 	}
 	for _, h := range health.Nodes {
 		byID[h.NodeID] = member{
@@ -98,18 +114,38 @@ func (r *request) listNodes() ([]member, error) {
 			Disk: diskUsage{h.DiskUsedBytes, h.DiskTotalBytes - h.DiskUsedBytes},
 		}
 	}
+	r.console.drains.update(byID)
 	return slices.SortedFunc(maps.Values(byID), func(a, b member) int { return strings.Compare(a.NodeID, b.NodeID) }), nil
+}
+
+// drainTotals remembers member.Total. It is safe for concurrent use.
+type drainTotals struct {
+	mu     sync.Mutex
+	byNode map[string]int64
+}
+
+// update sets the Total of the members that are draining, and forgets the drains that have ended.
+func (d *drainTotals) update(members map[string]member) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	totals := map[string]int64{}
+	for id, m := range members {
+		if m.Draining() {
+			m.Total = max(d.byNode[id], m.Remaining())
+			members[id], totals[id] = m, m.Total
+		}
+	}
+	d.byNode = totals
 }
 
 func loadNodes(r *request) (any, error) { return r.listNodes() }
 
 type nodePage struct {
 	member
-	Moves apitypes.Moves // only those that involve the node
-	// The progress of a drain. The cluster does not store the initial number of shards, so the URL carries it.
-	Total, Done int64
-	MayManage   bool
-	Removal     nodeRemoval
+	Moves     apitypes.Moves // only those that involve the node
+	Stalled   string         // why a drain cannot finish
+	MayManage bool
+	Removal   nodeRemoval
 }
 
 // nodeRemoval is the preview of a removal.
@@ -132,13 +168,15 @@ func loadNode(r *request) (any, error) {
 	if page.MayManage && !r.isBackground() { // a refresh leaves the dialogs alone
 		page.Removal = previewRemoval(r, page.member)
 	}
-	total, _ := r.number("of", 0) // a malformed total only affects the progress bar
-	page.Total = max(total, page.Remaining())
-	page.Done = page.Total - page.Remaining()
 	err = r.get(apiPath("shard-moves"), &page.Moves)
 	page.Moves.Items = slices.DeleteFunc(page.Moves.Items, func(m apitypes.Move) bool {
 		return !slices.Contains(m.Origin, id) && !slices.Contains(m.Target, id)
 	})
+	if page.Remaining() > 0 && len(page.Moves.Items) == 0 {
+		if change, _ := r.previewDrain(); change.Unplaceable > 0 { // the preview needs a further permission
+			page.Stalled = change.UnplaceableNote()
+		}
+	}
 	return page, err
 }
 
@@ -153,13 +191,16 @@ func drainNode(r *request) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
-	if change.Unplaceable > 0 {
-		return outcome{},
-			invalid("Without %s, %s. Add a node first.", id, change.UnplaceableNote())
+	// An invalid number accepts none.
+	unplaceable, _ := r.number("unplaceable", 0)
+	inMemory, _ := r.number("in_memory", 0)
+	if int64(change.Unplaceable) > unplaceable || int64(change.InMemory) > inMemory {
+		return outcome{}, invalid("The drain would now leave or erase more than this page has shown. Check it again.")
 	}
-	err = r.rest(http.MethodPost, apiPath("nodes", id, "drain"), nil, &change)
-	next := fmt.Sprintf("%s?of=%d", link("nodes", id), member{PlacedNode: change.PlacedNode}.Remaining())
-	return outcome{message: "Started to drain " + id + ".", next: next}, err
+	if err := r.rest(http.MethodPost, apiPath("nodes", id, "drain"), nil, nil); err != nil {
+		return outcome{}, err
+	}
+	return outcome{message: "Started to drain " + id + ".", next: link("nodes", id)}, nil
 }
 
 func undrainNode(r *request) (outcome, error) {

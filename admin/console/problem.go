@@ -33,6 +33,14 @@ func risky(format string, args ...any) error {
 	return &problem{http.StatusPreconditionRequired, fmt.Sprintf(format, args...)}
 }
 
+// warning is an error from risky that has shown a preview. Its form returns request in the field "warned".
+type warning struct {
+	error
+	request string
+}
+
+func (w *warning) Unwrap() error { return w.error }
+
 func notFound(format string, args ...any) error {
 	return &problem{http.StatusNotFound, fmt.Sprintf(format, args...)}
 }
@@ -85,7 +93,7 @@ func messageOf(err error) string {
 	} else if native, ok := errors.AsType[*client.Error](err); ok && native.Message != "" {
 		text = native.Message
 	} else if errors.Is(err, context.DeadlineExceeded) {
-		text = "the cluster did not respond in time. A node may be down, and a change may still take effect"
+		text = "the cluster did not respond in time. A node may be down"
 	}
 	return sentence(text)
 }

@@ -49,6 +49,8 @@ func publishCommand(r *request) command {
 		}
 	}
 	switch value := publishValue(r); {
+	case r.value("tombstone") != "":
+		return c.on("null", true)
 	case value == "":
 		return c.flag("file", "/dev/null").on("whole", true)
 	case len(value) > previewBytes:
@@ -63,6 +65,12 @@ func parseRecord(r *request, shards int) (client.Record, error) {
 	rec := client.Record{Value: []byte(publishValue(r))}
 	if r.raw("key") != "" {
 		rec.Key = []byte(r.raw("key"))
+	}
+	if r.value("tombstone") != "" {
+		if rec.Key == nil || len(rec.Value) > 0 {
+			return rec, invalid("A tombstone has a key and no value.")
+		}
+		rec.Value = nil
 	}
 	for _, line := range headerLines(r) {
 		name, value, ok := strings.Cut(line, "=")
@@ -179,6 +187,9 @@ func publish(r *request) (outcome, error) {
 	rec, err := parseRecord(r, page.Shards)
 	if err != nil {
 		return outcome{}, err
+	}
+	if rec.Value == nil && page.Topic == "" {
+		return outcome{}, invalid("A tombstone requires a topic that Kafka clients can use.")
 	}
 	if err := r.encodeRecord(page, &rec); err != nil {
 		return outcome{}, err

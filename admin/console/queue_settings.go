@@ -116,12 +116,20 @@ func parseQueueLimit(q units.Quantity, text string, patch *apitypes.LimitPatch) 
 	return err
 }
 
-// parseQueueDuration requires a unit, as felixctl does. A bare 30 would otherwise mean milliseconds.
+// parseQueueDuration requires a unit, as felixctl does.
 func parseQueueDuration(text string, patch *apitypes.LimitPatch) error {
-	if n, err := strconv.Atoi(text); err == nil && n > 0 {
-		return invalid("%d needs a unit, as in %[1]ds or %[1]dm", n)
+	if err := requireUnit(text); err != nil {
+		return err
 	}
 	return parseQueueLimit(units.Milliseconds, text, patch)
+}
+
+// requireUnit rejects a duration such as 30, which would mean milliseconds.
+func requireUnit(text string) error {
+	if n, err := strconv.ParseInt(text, 10, 64); err == nil && n > 0 {
+		return invalid("%d needs a unit, as in %[1]ds, %[1]dm or %[1]dd", n)
+	}
+	return nil
 }
 
 // change returns the submitted value, which is "" for the default, and whether the user has edited it.

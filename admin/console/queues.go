@@ -83,6 +83,8 @@ type queue struct {
 	StreamShards             int // Shards may omit those that the group has not used
 	History                  []chartPoint
 	Deletion                 preview
+
+	infos []client.QueueInfo // by shard; set by describeQueue
 }
 
 // StreamName returns the name of the queue's stream.
@@ -305,10 +307,10 @@ func (r *request) describeQueue() (queue, error) {
 		return q, err
 	}
 	q.ReadOnly, q.StreamShards = stream.Mirror != "", stream.Shards
-	q.Shards = make([]apitypes.QueueGroup, stream.Shards)
+	q.Shards, q.infos = make([]apitypes.QueueGroup, stream.Shards), make([]client.QueueInfo, stream.Shards)
 	err = tryInParallel(stream.Shards, func(i int) error {
 		info, err := handle.Describe(r.ctx, uint32(i))
-		q.Shards[i] = apitypes.QueueGroup{
+		q.infos[i], q.Shards[i] = info, apitypes.QueueGroup{
 			Shard: i, Position: info.Position, End: info.End, Lag: info.Lag, OldestUnixMs: info.OldestUnixMs,
 			InFlight: int(info.InFlight), Ready: int(info.Ready), DeadLetters: int(info.DeadLetters),
 			Waiting: int(info.Waiting), Removed: info.Removed, Warnings: info.Warnings,
@@ -353,6 +355,9 @@ func cancelJob(r *request) (outcome, error) {
 	case result == client.JobRunning:
 		return outcome{}, invalid("Job %s is running, so it was left alone.", id)
 	case result == client.JobFinished:
+		if info, _ := q.Job(r.ctx, job.Shard, job.Offset); info.State == client.StateDead {
+			return outcome{}, invalid("Job %s is a dead letter, so it will not run. Discard or redrive it in that tab.", id)
+		}
 		return outcome{message: "Job " + id + " had already finished."}, nil
 	}
 	return outcome{message: "Cancelled job " + id + "."}, nil

@@ -35,6 +35,9 @@ func (r *request) findRecord(stream apitypes.Stream, use func(*record)) error {
 	if err != nil {
 		return err
 	}
+	if err := r.checkTopicID(shards); err != nil {
+		return err
+	}
 	missing := notFound("Partition %d has no committed record at offset %d. Retention or compaction may have removed it.",
 		shard, offset)
 	if int(shard) >= len(shards) {

@@ -23,6 +23,9 @@ const (
 	firstSpan = 4
 )
 
+// topicIDField is the query parameter that ties the offsets of a link to a topic.
+const topicIDField = "topic_id"
+
 // Values of the "start" query parameter.
 const (
 	startNewest = "newest"
@@ -46,6 +49,7 @@ func recordScreens() []screen {
 // recordList is one page of records.
 type recordList struct {
 	Rows           []row
+	TopicID        string
 	Previous, Next string // cursors; empty if there is no such page
 	NewestFirst    bool
 	Total          int64 // offsets in the selected shards
@@ -130,6 +134,9 @@ func (r *request) selectShards(src recordSource) ([]shardState, error) {
 	if len(shards) > 0 && statusOf(shards[0].Err) == http.StatusForbidden {
 		return nil, shards[0].Err
 	}
+	if err := r.checkTopicID(shards); err != nil {
+		return nil, err
+	}
 	if r.value("shard") == "" {
 		if len(shards) > maxMergedShards {
 			return nil, invalid("This topic has more than %s. Select one.", plural(maxMergedShards, "partition"))
@@ -141,6 +148,18 @@ func (r *request) selectShards(src recordSource) ([]shardState, error) {
 		return nil, err
 	}
 	return shards[shard : shard+1], nil
+}
+
+// checkTopicID sets r.topicID. It fails if the link was made for another topic of the same name, whose offsets mean
+// other records.
+func (r *request) checkTopicID(shards []shardState) error {
+	if len(shards) > 0 {
+		r.topicID = shards[0].topicID
+	}
+	if linked := r.value(topicIDField); linked != "" && r.topicID != "" && linked != r.topicID {
+		return invalid("The topic was deleted and created again since this link was made, so its records are gone.")
+	}
+	return nil
 }
 
 func parseShard(text string, shards int) (int32, error) {
@@ -190,7 +209,7 @@ func (r *request) browse(stream apitypes.Stream, list *recordList) error {
 		return err
 	}
 	list.Rows, list.Failure, list.NewestFirst = s.merge(r.ctx), s.failure(), r.newestFirst()
-	if errors.Is(r.ctx.Err(), context.Canceled) {
+	if list.TopicID = r.topicID; errors.Is(r.ctx.Err(), context.Canceled) {
 		return r.ctx.Err()
 	}
 	for _, c := range s.cursors {

@@ -26,6 +26,7 @@ type request struct {
 	ctx     context.Context //nolint:containedctx // request-scoped; also done when the session ends
 	stream  *eventStream    // set by events
 	schemas schemaCache
+	topicID string // of the topic whose records were last described; empty if it is unknown
 	// endTransfer is set if loading the page has acquired a transfer, which must last until the page is written.
 	endTransfer func()
 

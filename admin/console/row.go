@@ -73,6 +73,7 @@ type row struct {
 // rowLayout holds what the rows of a page have in common.
 type rowLayout struct {
 	link    string // of the stream
+	topicID string
 	view    string
 	limit   int // bytes of a value; a key gets a quarter, and so do the headers together
 	columns []column
@@ -81,7 +82,9 @@ type rowLayout struct {
 }
 
 func (r *request) rowLayout(limit int) rowLayout {
-	return rowLayout{link: link("streams", r.namespace(), r.path("stream")), view: r.value("view"), limit: limit}
+	return rowLayout{
+		link: link("streams", r.namespace(), r.path("stream")), topicID: r.topicID, view: r.value("view"), limit: limit,
+	}
 }
 
 // listLayout returns the layout for the records of the topic's own pages, in which the user can choose columns.
@@ -145,8 +148,12 @@ func (r row) Headers() (out [][2]payload) {
 	return out
 }
 
-// Link returns the URL of the record's page.
-func (r row) Link() string {
+// Link returns the URL of the record's page or, with "key" or "value", of that download.
+func (r row) Link(part ...string) string {
 	id := cmp.Or(r.digest, strconv.FormatInt(r.Offset, 10))
-	return joinPath(r.layout.link, []string{"records", strconv.Itoa(int(r.Shard)), id})
+	path := joinPath(r.layout.link, append([]string{"records", strconv.Itoa(int(r.Shard)), id}, part...))
+	if r.layout.topicID == "" {
+		return path
+	}
+	return path + "?" + topicIDField + "=" + r.layout.topicID
 }

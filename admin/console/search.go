@@ -3,6 +3,7 @@ package console
 import (
 	"net/url"
 	"slices"
+	"strconv"
 	"time"
 )
 
@@ -20,15 +21,15 @@ const (
 
 // searchProgress reports how much a search has scanned.
 type searchProgress struct {
-	Matches        int
-	Scanned        undecodedNotice
-	Bytes          int64
-	Offsets, Total int64 // covered, and in the searched range
-	Elapsed        time.Duration
-	Finished       bool
-	Continue       string // URL of the rest of the search, if there is one
-	Command        string
-	Failure        shardFailure
+	Matches, Earlier int64 // Matches includes those of the earlier pages
+	Scanned          undecodedNotice
+	Bytes            int64
+	Offsets, Total   int64 // covered, and in the searched range
+	Elapsed          time.Duration
+	Finished         bool
+	Continue         string // URL of the rest of the search, if there is one
+	Command          string
+	Failure          shardFailure
 }
 
 // search scans the shards in turn and sends matches as it finds them. It stops when the browser disconnects.
@@ -44,8 +45,8 @@ func search(r *request) error {
 	started, matches, shown := time.Now(), 0, shownRecords{}
 	var reported time.Time
 	report := func(finished bool) error {
-		p := r.searchProgress(s)
-		p.Matches, p.Elapsed, p.Finished, reported = matches, time.Since(started), finished, time.Now()
+		p := r.searchProgress(s, int64(matches))
+		p.Elapsed, p.Finished, reported = time.Since(started), finished, time.Now()
 		p.Command = searchCommand(r, shown, p.Continue == "")
 		return events.send("replace", "progress", "progress", p)
 	}
@@ -97,8 +98,10 @@ func (r *request) newSearch() (*scanner, error) {
 	return s, nil
 }
 
-func (r *request) searchProgress(s *scanner) searchProgress {
+func (r *request) searchProgress(s *scanner, matches int64) searchProgress {
 	p := searchProgress{Failure: s.failure(), Scanned: r.undecodedNotice(tally{})}
+	p.Earlier, _ = r.number("found", 0) // a malformed number only affects the total
+	p.Matches = p.Earlier + matches
 	for _, c := range s.cursors {
 		p.Scanned.add(c.scanned)
 		p.Bytes += c.bytes
@@ -108,6 +111,8 @@ func (r *request) searchProgress(s *scanner) searchProgress {
 	if p.Total > 0 || len(p.Failure.Shards) > 0 {
 		query := r.http.URL.Query()
 		query.Set("cursor", s.encodePositions(s.resumePosition))
+		query.Set("found", strconv.FormatInt(p.Matches, 10))
+		query.Set(topicIDField, r.topicID)
 		p.Continue = (&url.URL{Path: s.layout.link, RawQuery: query.Encode()}).String()
 	}
 	p.Total += p.Offsets

@@ -25,6 +25,9 @@ type seekPage struct {
 	AtMs              int64 // the time that was previewed, if any
 }
 
+// At returns the time that was previewed.
+func (p seekPage) At() time.Time { return time.UnixMilli(p.AtMs) }
+
 // Change returns how far a row moves: negative to deliver records again, positive to skip them. Without a position, a
 // consumer may have begun at the oldest record.
 func (seekPage) Change(row apitypes.MovedPartition) int64 {
@@ -42,6 +45,10 @@ func (r *request) seekPosition() (_ *apitypes.Position, err error) {
 	p := &apitypes.Position{Kind: r.value("to")}
 	switch p.Kind {
 	case apitypes.PositionEarliest, apitypes.PositionLatest:
+		if r.value("value") != "" {
+			err = invalid("You have entered %s, but Move to is %s. Choose offset, time or shift, or clear the field.",
+				r.value("value"), p.Kind)
+		}
 	case apitypes.PositionTime:
 		p.Value, err = r.time("value")
 		p.Value = max(p.Value, 0)
@@ -171,6 +178,7 @@ func loadQueueSeek(r *request) (any, error) {
 	var out apitypes.Seek
 	page.Preview = r.dryRun(r.streamAction("seek-queue"), req, &out, &out.Effect, &out.Request)
 	page.Rows, page.Repeated, page.Skipped = out.Partitions, out.RepeatedJobs, out.UnfinishedJobs
+	page.AtMs = req.Position.Value
 	return page, nil
 }
 

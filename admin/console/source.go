@@ -57,13 +57,15 @@ type header struct{ name, value []byte }
 type shardState struct {
 	Shard      int32
 	Start, End int64 // the readable offsets, unless Err is set
+	Held       int64 // the offsets from End on that an open transaction holds back
 	Err        error
 
 	Leader            string
 	Epoch             int64
 	Replicas, Lagging []string // empty if the source does not know them
 
-	broker int32 // the leader's Kafka ID
+	broker  int32 // the leader's Kafka ID
+	topicID string
 }
 
 // recordSource reads a stream through one of the front ends.
@@ -180,9 +182,10 @@ func inParallel[T any](items []T, f func(int, T)) {
 
 // nativeSource reads through the native protocol.
 type nativeSource struct {
-	request *request
-	client  *client.Client
-	stream  apitypes.Stream
+	request   *request
+	client    *client.Client
+	stream    apitypes.Stream
+	described bool
 }
 
 // checkDenials repeats the check of request.source. A tail or a search can outlast a change of the ACLs.
@@ -216,6 +219,13 @@ func (n *nativeSource) describe(ctx context.Context) ([]shardState, error) {
 			s.Start, s.End = b.Start, b.End
 		}
 	})
+	// The protocol names no topic ID, and the stream may have been created again since the previous call.
+	if n.described {
+		_ = n.request.get(n.request.namespacePath("streams", n.stream.Stream)+"?visible=true", &n.stream)
+	}
+	for i := range shards {
+		shards[i].topicID, n.described = n.stream.TopicID, true
+	}
 	return shards, nil
 }
 

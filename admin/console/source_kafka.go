@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/admin/kafka"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -28,8 +29,8 @@ const (
 	earliestOffset = -2
 )
 
-// readCommitted is the isolation level that hides open and aborted transactions.
-const readCommitted = 1
+// Isolation levels. readCommitted hides open and aborted transactions.
+const readUncommitted, readCommitted = 0, 1
 
 var (
 	errNoLeader = unavailable("The partition's leader is unavailable.")
@@ -67,6 +68,7 @@ func (k *kafkaSource) describe(ctx context.Context) ([]shardState, error) {
 	k.id, k.shards = topic.TopicID, nil
 	for _, p := range topic.Partitions {
 		s := shardState{Shard: p.Partition, Leader: k.nodeName(p.Leader), Epoch: int64(p.LeaderEpoch), broker: p.Leader}
+		s.topicID = ids.TopicID(k.id).String()
 		for _, replica := range p.Replicas {
 			if s.Replicas = append(s.Replicas, k.nodeName(replica)); !slices.Contains(p.ISR, replica) {
 				s.Lagging = append(s.Lagging, k.nodeName(replica))
@@ -75,13 +77,19 @@ func (k *kafkaSource) describe(ctx context.Context) ([]shardState, error) {
 		k.shards = append(k.shards, s)
 	}
 	slices.SortFunc(k.shards, func(a, b shardState) int { return cmp.Compare(a.Shard, b.Shard) })
-	k.listOffsets(ctx, earliestOffset, func(s *shardState, offset int64, err error) { s.Start, s.Err = offset, err })
-	k.listOffsets(ctx, latestOffset, func(s *shardState, offset int64, err error) { s.End, s.Err = offset, err })
+	k.listOffsets(ctx, earliestOffset, readCommitted, func(s *shardState, at int64, err error) { s.Start, s.Err = at, err })
+	// This end is read first, so that it exceeds the committed one only if a transaction is open.
+	k.listOffsets(ctx, latestOffset, readUncommitted, func(s *shardState, at int64, err error) { s.Held, s.Err = at, err })
+	k.listOffsets(ctx, latestOffset, readCommitted, func(s *shardState, at int64, err error) {
+		s.End, s.Held, s.Err = at, max(s.Held-at, 0), err
+	})
 	return k.shards, nil
 }
 
 // listOffsets asks the leaders for the offsets at a timestamp. It skips shards that have already failed.
-func (k *kafkaSource) listOffsets(ctx context.Context, timestamp int64, set func(*shardState, int64, error)) {
+func (k *kafkaSource) listOffsets(
+	ctx context.Context, timestamp int64, isolation int8, set func(*shardState, int64, error),
+) {
 	byBroker := map[int32][]kmsg.ListOffsetsRequestTopicPartition{}
 	var brokers []int32
 	for _, s := range k.shards {
@@ -102,7 +110,7 @@ func (k *kafkaSource) listOffsets(ctx context.Context, timestamp int64, set func
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		req := kmsg.NewPtrListOffsetsRequest()
-		req.IsolationLevel = readCommitted
+		req.IsolationLevel = isolation
 		req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: k.topic, Partitions: byBroker[broker]}}
 		resp, err := req.RequestWith(ctx, k.client.Broker(int(broker)))
 		for i, asked := range byBroker[broker] {
@@ -129,7 +137,7 @@ func shardError(code int16) error {
 
 func (k *kafkaSource) offsetsAt(ctx context.Context, t time.Time) []*int64 {
 	found := make([]*int64, len(k.shards))
-	k.listOffsets(ctx, max(t.UnixMilli(), 0), func(s *shardState, offset int64, err error) {
+	k.listOffsets(ctx, max(t.UnixMilli(), 0), readCommitted, func(s *shardState, offset int64, err error) {
 		if err == nil {
 			found[s.Shard] = &offset
 		}

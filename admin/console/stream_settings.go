@@ -2,9 +2,11 @@ package console
 
 import (
 	"cmp"
+	"encoding/json/v2"
 	"fmt"
 	"math"
 	"net/http"
+	"reflect"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -155,18 +157,25 @@ func configureStream(r *request) (outcome, error) {
 	return outcome{message: "Changed " + strings.Join(changes, ", ") + "."}, err
 }
 
-// changeTopic applies req to the topic that the form has shown. If that may delete jobs, it first shows their number,
-// and fails unless the form is forced.
+// changeTopic applies req to the topic that the form has shown. If that may delete records or jobs, it first shows their
+// number, and fails unless the form is forced.
 func (r *request) changeTopic(req apitypes.TopicChangeRequest) error {
 	req.TopicID = r.value("topic_id")
 	var out apitypes.TopicChange
 	if err := r.rest(http.MethodPost, r.streamAction("change")+"?dry_run=true", req, &out); err != nil {
 		return err
 	}
-	if out.UnfinishedJobs != 0 && !r.forced() {
-		return risky("This would %s.", out.Summary)
+	if out.UnfinishedJobs == 0 && out.Records == 0 {
+		return r.rest(http.MethodPost, r.streamAction("change"), out.Request, nil)
 	}
-	return r.rest(http.MethodPost, r.streamAction("change"), out.Request, nil)
+	// The limits are those of the warning that the user has read, and count only for the same change.
+	var warned apitypes.TopicChangeRequest
+	if r.forced() && json.Unmarshal([]byte(r.raw("warned")), &warned) == nil &&
+		reflect.DeepEqual(warned.Configs, out.Request.Configs) && reflect.DeepEqual(warned.Settings, out.Request.Settings) {
+		return r.rest(http.MethodPost, r.streamAction("change"), warned, nil)
+	}
+	text, err := json.Marshal(out.Request, json.Deterministic(true))
+	return cmp.Or(err, error(&warning{risky("This would %s.", out.Summary), string(text)}))
 }
 
 func deleteStreamCommand(r *request) command {

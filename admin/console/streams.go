@@ -23,8 +23,6 @@ const (
 	streamPath = "/streams/{ns}/{stream}"
 
 	pageSize = 50
-	// manyShards is the largest number of shards that a topic gets without a question.
-	manyShards = 1000
 	// maxShards is metadata.MaxPartitionsPerTopic.
 	maxShards = 100_000
 	// detailTimeout limits requests for optional details, so that a page still loads while a node is down.
@@ -191,6 +189,10 @@ func createStream(r *request) (outcome, error) {
 		return outcome{}, invalid("Enter a name with only letters, digits, dots, hyphens and underscores.")
 	}
 	s := apitypes.Stream{Namespace: namespace, Stream: stream, Durable: r.value("ephemeral") == ""}
+	if nameOf(s) != r.value("name") {
+		return outcome{}, invalid("A slash ends the namespace, so this topic would be named %s. "+
+			"Enter that, or a name without a slash.", nameOf(s))
+	}
 	shards, err := parseCount[int32](r, "shards", maxShards)
 	if err == nil {
 		err = r.confirmShardCount(shards)
@@ -209,7 +211,7 @@ func createStream(r *request) (outcome, error) {
 
 // confirmShardCount asks before a topic gets an unusual number of shards, which is more often a typing error.
 func (r *request) confirmShardCount(shards int32) error {
-	if shards <= manyShards || r.forced() {
+	if shards <= kafka.ManyPartitions || r.forced() {
 		return nil
 	}
 	return risky("Do you want %s? Each one uses memory and files on its nodes, and a topic's partitions cannot be "+

@@ -68,7 +68,7 @@ func tail(r *request) error {
 		return err
 	}
 	t := &tailer{request: r, source: src, tokens: tailBurst}
-	if t.next, err = parseTailPosition(r.value("from"), r.value("shard")); err != nil {
+	if t.topicID, t.next, err = parseTailPosition(r.value("from"), r.value("shard")); err != nil {
 		return err
 	}
 	for ; err == nil; err = await.Sleep(r.ctx, tailInterval) {
@@ -88,16 +88,18 @@ type tailer struct {
 	request *request
 	source  recordSource
 	// next holds the next offset of each selected shard, or unknownPosition. It is nil until a new tail has polled.
-	next   []int64
-	tokens tailTokens
-	polled time.Time
-	turn   int // rotates the shards that are sampled
+	next    []int64
+	topicID string // that next belongs to
+	tokens  tailTokens
+	polled  time.Time
+	turn    int // rotates the shards that are sampled
 }
 
 // position returns the value of the query parameter "from" with which a tail continues after the latest poll. It has
-// the selected shard or "all", and then the elements of t.next, separated by dots. records.js depends on that form.
+// the selected shard or "all" with "_" and the topic's ID, and then the elements of t.next, separated by dots.
+// records.js depends on that form.
 func (t *tailer) position() string {
-	parts := []string{cmp.Or(t.request.value("shard"), "all")}
+	parts := []string{cmp.Or(t.request.value("shard"), "all") + "_" + t.topicID}
 	for _, offset := range t.next {
 		parts = append(parts, strconv.FormatInt(offset, 10))
 	}
@@ -105,19 +107,20 @@ func (t *tailer) position() string {
 }
 
 // parseTailPosition is the inverse of tailer.position. It returns nil if text belongs to another selection of shards.
-func parseTailPosition(text, shard string) (next []int64, _ error) {
-	offsets, ok := strings.CutPrefix(text, cmp.Or(shard, "all")+".")
-	if !ok {
-		return nil, nil
+func parseTailPosition(text, shard string) (topicID string, next []int64, _ error) {
+	head, offsets, ok := strings.Cut(text, ".")
+	selection, topicID, _ := strings.Cut(head, "_")
+	if !ok || selection != cmp.Or(shard, "all") {
+		return "", nil, nil
 	}
 	for part := range strings.SplitSeq(offsets, ".") {
 		offset, err := strconv.ParseInt(part, 10, 64)
 		if err != nil || offset < unknownPosition || len(next) == maxMergedShards {
-			return nil, invalid("The position in this link is not valid.")
+			return "", nil, invalid("The position in this link is not valid.")
 		}
 		next = append(next, offset)
 	}
-	return next, nil
+	return topicID, next, nil
 }
 
 // poll returns the records since the previous call, or a sample of them.
@@ -129,7 +132,13 @@ func (t *tailer) poll() (u tailUpdate, _ error) {
 		return u, err
 	}
 	s := &scanner{request: r, source: t.source, layout: r.listLayout(previewBytes), maxBytes: browseReadBytes}
-	s.cursors, u.GapsBefore = t.cursors(shards)
+	replaced := t.topicID != "" && r.topicID != "" && t.topicID != r.topicID
+	if t.topicID = cmp.Or(r.topicID, t.topicID); replaced {
+		t.next = []int64{}
+	}
+	if s.cursors, u.GapsBefore = t.cursors(shards); replaced {
+		u.GapsBefore = append(u.GapsBefore, "The topic was deleted and created again. The rows below are of the old one.")
+	}
 	total := s.totalRemaining()
 	if total > int64(t.tokens) {
 		if u.Sampled = !t.polled.IsZero(); u.Sampled {
@@ -189,7 +198,7 @@ func (t *tailer) cursors(shards []shardState) (cursors []*cursor, gaps []string)
 	}
 	if len(rewound) > 0 {
 		gaps = append(gaps, "Reading "+describeShards(rewound)+" from the start, because the end offset has gone back. "+
-			"The topic may have been restored or created again.")
+			"The topic may have been restored.")
 	}
 	if deleted > 0 {
 		gaps = append(gaps, "Skipped about "+plural(deleted, "deleted record")+".")

@@ -51,16 +51,16 @@ func TestTailReadsALimitedNumberOfOffsets(t *testing.T) {
 }
 
 func FuzzParseTailPosition(f *testing.F) {
-	for _, text := range []string{"", "all.", "all.5.-1.0", "2.17", "all.-2", "memory"} {
+	for _, text := range []string{"", "all.", "all_id.5.-1.0", "2.17", "all.-2", "memory"} {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		next, err := parseTailPosition(text, "")
+		id, next, err := parseTailPosition(text, "")
 		if err != nil || next == nil {
 			return
 		}
-		position := (&tailer{request: sampleRequest("shard="), next: next}).position()
-		if again, err := parseTailPosition(position, ""); err != nil || !slices.Equal(again, next) {
+		position := (&tailer{request: sampleRequest("shard="), topicID: id, next: next}).position()
+		if _, again, err := parseTailPosition(position, ""); err != nil || !slices.Equal(again, next) {
 			t.Errorf("%v became %v, %v", next, again, err)
 		}
 	})

@@ -22,13 +22,14 @@ const (
 // commonConfigs are listed first, in this order.
 var commonConfigs = []string{
 	configMaxAge, configMaxSize, configCleanup, configConsistency, "min.insync.replicas", "max.message.bytes",
-	"compression.type",
+	"compression.type", "confluent.key.schema.validation", "confluent.value.schema.validation",
 }
 
 // topicConfig is the effective value of a topic config.
 type topicConfig struct {
 	Name, Value, Doc string
-	IsSet            bool   // on the topic itself
+	IsSet            bool // on the topic itself
+	IsBoolean        bool
 	Warning          string // why it has no effect
 }
 
@@ -69,7 +70,7 @@ func (c topicConfig) MayDelete() bool {
 func (c topicConfig) Hint() string {
 	switch {
 	case strings.HasSuffix(c.Name, ".ms"):
-		return "Enter milliseconds, or a duration such as 12h or 7d."
+		return "Enter a duration with a unit, such as 500ms, 12h or 7d."
 	case strings.HasSuffix(c.Name, ".bytes"):
 		return "Enter bytes, or a size such as 500MB or 1GiB."
 	default:
@@ -121,7 +122,7 @@ func newTopicConfigs(described []kmsg.DescribeConfigsResponseResourceConfig) (al
 	for _, c := range described {
 		all = append(all, topicConfig{
 			Name: c.Name, Value: *cmp.Or(c.Value, new("")), Doc: *cmp.Or(c.Documentation, new("")),
-			IsSet: c.Source == kmsg.ConfigSourceDynamicTopicConfig,
+			IsSet: c.Source == kmsg.ConfigSourceDynamicTopicConfig, IsBoolean: c.ConfigType == kmsg.ConfigTypeBoolean,
 		})
 	}
 	for i, c := range all {
@@ -169,6 +170,9 @@ func setConfigCommand(r *request) command {
 }
 
 func setConfig(r *request) (outcome, error) {
+	if err := requireUnit(r.value("value")); err != nil && strings.HasSuffix(r.value("config"), ".ms") {
+		return outcome{}, err
+	}
 	value, err := kafka.ParseConfig(r.value("config"), r.value("value"))
 	if err != nil {
 		return outcome{}, invalid("%s", sentence(err.Error()))

@@ -1,10 +1,12 @@
 package console
 
 import (
-	"cmp"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 )
@@ -53,9 +55,21 @@ func parseTrim(r *request, page *streamPage) (req apitypes.TrimRequest, _ error)
 	return req, err
 }
 
-func trimCommand(r *request) command {
-	return topicCommand(r, "trim").flag("before", cmp.Or(r.value("before"), "OFFSET")).
-		flag("partition", r.value("shard")).on("yes", true)
+// trimCommand names the offsets of the preview, because "end" moves.
+func trimCommand(r *request) (c command) {
+	var req apitypes.TrimRequest
+	if r.previewed(&req) != nil || len(req.Offsets) == 0 {
+		return topicCommand(r, "trim").flag("before", "OFFSET").flag("partition", r.value("shard")).on("yes", true)
+	}
+	byOffset := map[int64][]string{}
+	for _, p := range slices.Sorted(maps.Keys(req.Offsets)) {
+		byOffset[req.Offsets[p]] = append(byOffset[req.Offsets[p]], fmt.Sprint(p))
+	}
+	for _, offset := range slices.Sorted(maps.Keys(byOffset)) {
+		c = topicCommand(r, "trim").flag("before", fmt.Sprint(offset)).
+			flag("partition", strings.Join(byOffset[offset], ",")).on("yes", true).after(c)
+	}
+	return c
 }
 
 func trim(r *request) (outcome, error) {

@@ -24,10 +24,12 @@ func (v *view) Query(name string) string { return v.request.http.URL.Query().Get
 // Path returns a path parameter.
 func (v *view) Path(name string) string { return v.request.path(name) }
 
-// With returns the page's URL with some query parameters replaced. An empty value removes its parameter.
+// With returns the page's URL with some query parameters replaced. An empty value removes its parameter. The
+// dialog that the URL has opened is not part of it.
 func (v *view) With(pairs ...string) string {
 	u := *v.request.http.URL
 	query := u.Query()
+	query.Del("dialog")
 	for pair := range slices.Chunk(pairs, 2) {
 		if query.Set(pair[0], pair[1]); pair[1] == "" {
 			query.Del(pair[0])

@@ -2,11 +2,15 @@ package kafka
 
 import (
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/felixlog/felix/internal/units"
 )
+
+// ManyPartitions is the most partitions that a person gives a topic without a question. More are often a typing error.
+const ManyPartitions = 1000
 
 // RetentionWords are the words that a retention limit accepts in flags and forms. 0 stands for the cluster's limit.
 var RetentionWords = units.Words{"default": 0, "unlimited": -1}
@@ -81,5 +85,7 @@ const configJobBytes = "felix.retention.jobs.bytes"
 // MayDeleteRecords reports whether changing a topic config, or the broker config for it, can delete records.
 func MayDeleteRecords(name string) bool {
 	name = strings.TrimPrefix(name, "log.")
-	return strings.HasPrefix(name, "retention.") || name == "cleanup.policy" || name == configJobBytes
+	return strings.HasPrefix(name, "retention.") || slices.Contains([]string{
+		"cleanup.policy", configJobBytes, "remote.storage.enable", "min.compaction.lag.ms", "cleaner.min.compaction.lag.ms",
+	}, name)
 }

@@ -295,6 +295,16 @@ func (p *page) screenshot(name string) {
 	}
 }
 
+// screenshots is like screenshot, also at the width of a phone. It fails the test if the page then scrolls sideways.
+func (p *page) screenshots(name string) {
+	p.Helper()
+	p.screenshot(name)
+	p.do(chromedp.EmulateViewport(390, 800))
+	defer p.do(chromedp.EmulateViewport(windowWidth, windowHeight))
+	p.screenshot(name + "-phone")
+	p.poll("the page fits a phone", `innerWidth === 390 && document.documentElement.scrollWidth <= 390`)
+}
+
 func TestBrowserReportsScriptErrorsAndPolicyViolations(t *testing.T) {
 	p := newPage(t, shared.url(0))
 	p.open("/signin")

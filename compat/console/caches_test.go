@@ -92,3 +92,38 @@ func TestStoppedCacheWatchDoesNotClaimToBeWatching(t *testing.T) {
 	p.see("Stopped.", "permission cache.read")
 	p.seeNo("main", "Watching.")
 }
+
+func TestEditKeepsTheExpiryOfAKeyAndCountersCanExpire(t *testing.T) {
+	shared.run(t, `felixctl cache create leases; felixctl cache put leases k v --ttl 2h; felixctl counter add leases k 1
+		felixctl cache create volatile --durable=false; felixctl cache put volatile k v --ttl 2h`)
+	p := shared.admin(t)
+	p.open("/caches/default/leases/entry?key=k")
+	p.click("Edit")
+	// The page has been open for an hour.
+	p.eval(`(field("ttl").value = field("ttl").form.elements.old_ttl.value = "3h0m0s", true)`)
+	p.fill("value", "edited")
+	p.submit()
+	p.eval(`/Expires in (2h|1h ?59)/.test(textOf(document.querySelector(".stats")))`)
+	p.see("It never expires")
+	p.click("Set its TTL")
+	p.fill("ttl", "30m")
+	p.submit()
+	p.see("It expires in")
+	p.screenshots("counter")
+	p.confirm("Delete counter", "k")
+	p.see("This key has no counter", "edited")
+
+	p.open("/caches/default/leases/watch")
+	p.see("Watching")
+	shared.run(t, "felixctl cache del leases k")
+	p.seeRow("delete k")
+	p.seeNo("td.num", "-1")
+
+	p.open("/caches/default/volatile/entry?key=k")
+	p.seeIn(".stat", "Expires in")
+	p.seeNo("main", "Counter")
+	p.open("/caches/default/volatile")
+	p.click("Delete")
+	p.seeIn("dialog[open]", "up to 1 key")
+	p.screenshots("cache-delete")
+}

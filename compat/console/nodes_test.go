@@ -40,18 +40,32 @@ func TestNodeCanBeDrainedAndRemoved(t *testing.T) {
 	check(t, c.Nodes[3].Kill())
 }
 
-func TestDrainWithoutASpareNodeIsRejected(t *testing.T) {
-	shared.run(t, "felixctl stream create everywhere --replication 3")
-	p := shared.admin(t)
-	p.open("/nodes/node-3/drain")
-	p.see("too few brokers")
-	if got := p.fetch("/nodes/node-3/drain", "action", "drain", "confirm", "node-3"); !strings.HasPrefix(got, "422 ") {
-		t.Errorf("got status %.3s", got)
-	}
+func TestDrainWithoutASpareNodeSaysWhatRemains(t *testing.T) {
+	c := newCluster(t, 3)
+	c.run(t, `felixctl topic create everywhere --replicas 3; felixctl topic create once --partitions 6 --replicas 1
+		seq -f %g:x 60 | felixctl produce once --key-delim :; felixctl placement pause`)
+	p := c.admin(t)
 	p.open("/nodes/node-3")
 	p.confirm("Remove", "node-3")
 	p.seeIn("dialog[open] [role=alert]", "drain")
-	p.seeIn("#state", "live")
+	p.open("/nodes/node-3/drain")
+	p.see("too few brokers", "remain on node-3")
+	p.screenshots("drain-short")
+	if got := p.fetch("/nodes/node-3/drain", "action", "drain", "confirm", "node-3"); !strings.HasPrefix(got, "422 ") {
+		t.Errorf("without the preview: got status %.3s", got)
+	}
+	p.confirm("Start the drain", "node-3")
+	p.see("felixctl node drain node-3 --yes --force")
+
+	p.open("/nodes")
+	p.seeRow("node-3", "0 of")
+	total := p.eval(`document.body.innerText.match(/0 of (\d+) partitions/)[1]`)
+	c.run(t, "felixctl placement resume")
+	p.seeRow("node-3", "2 of "+total+" partitions moved")
+	p.screenshots("nodes-draining")
+	p.click("node-3")
+	p.seeIn("#drain", "2 of "+total, "waits for another node")
+	p.screenshots("node-stalled")
 }
 
 func TestShardMoveCanBeStartedAndCancelled(t *testing.T) {

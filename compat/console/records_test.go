@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -90,8 +91,48 @@ func TestLongSearchIsStoppedAndContinued(t *testing.T) {
 	p.seeIn("#progress", "1 match.", "of 6,000 offsets", "Continue from here")
 	shared.run(t, "felixctl quota client rm --name user=searcher")
 	p.click("Continue from here")
-	p.seeIn("#progress", "1 match.", "The search is complete")
+	p.seeIn("#progress", "2 matches, of which earlier pages have shown 1.", "The search is complete")
 	p.seeIn("#rows", "Customer 5999")
+	p.screenshots("search-continued")
+}
+
+func TestListAndSearchNameWhatAnOpenTransactionHoldsBack(t *testing.T) {
+	shared.run(t, "felixctl topic create held --partitions 1 -c retention.ms=-1")
+	open := shared.kafka(t, kgo.TransactionalID("holder"), kgo.TransactionTimeout(10*time.Minute))
+	produce(t, shared.kafka(t), "held", 1, 2)
+	check(t, open.BeginTransaction())
+	produce(t, open, "held", 1, 1)
+	produce(t, shared.kafka(t), "held", 1, 4)
+	p := shared.admin(t)
+	p.open("/streams/default/held")
+	p.seeIn("#held", "up to 5 later records")
+	p.eval(`document.querySelector("#rows summary").click() ?? true`)
+	copied := p.eval(`[...document.querySelectorAll("#rows details[open] pre")].find((e) => e.innerText.includes("order")).innerText.split("\n").slice(1, 3).join("\n").trim()`)
+	p.call(`((text) => (field("q").value = text, true))`, copied)
+	p.click("Show records")
+	p.see("case matters")
+	p.seeIn("#progress", "1 match.", "has reached an open transaction", "up to 5 later records")
+	p.screenshots("search-held")
+	p.open("/streams/default/held/tail")
+	p.seeIn("#tail-status", "holds back up to 5 records")
+	check(t, open.EndTransaction(t.Context(), kgo.TryCommit))
+	p.seeRecords(5, 0)
+}
+
+func TestColumnsStayInOneRowAndANinthIsRefused(t *testing.T) {
+	shared.run(t, `felixctl topic create wide --partitions 1
+		felixctl produce wide '{"a":1,"b":2,"c":3,"d":4,"e":5,"f":6,"g":7,"h":8,"i":9}'`)
+	p := shared.admin(t)
+	p.open("/streams/default/wide#0:0")
+	for _, name := range "abcdefgh" {
+		if p.chooseColumn("value." + string(name)); name == 'd' {
+			p.screenshots("four-columns")
+		}
+		p.eval(`new Set([...document.querySelectorAll(".record-head .cells > *")].map((e) => e.offsetTop)).size === 1`)
+	}
+	p.eval(`controls("[data-column='value.i']")[0].click() ?? true`)
+	p.see("at most 8 columns")
+	p.seeIn(".record-head", "value.a", "value.h")
 }
 
 func TestSchemaIsRegisteredAfterItsCheckAndEncodesPublishedRecords(t *testing.T) {

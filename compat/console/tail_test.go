@@ -2,6 +2,7 @@ package console
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 )
 
@@ -94,4 +95,48 @@ func TestStoppedStreamDoesNotLookAsIfItWereRunning(t *testing.T) {
 		window.setTimeout = ((wait) => (f, ms) => wait(f, ms / 1000))(setTimeout), true)`)
 	p.click("Resume")
 	p.see("Stopped.", "was lost")
+}
+
+func TestTailSaysThatItsTopicWasCreatedAgain(t *testing.T) {
+	shared.run(t, "felixctl topic create reborn --partitions 1")
+	p := shared.admin(t)
+	p.open("/streams/default/reborn/tail")
+	p.seeIn("#tail-status", "Live")
+	shared.run(t, "felixctl produce reborn old")
+	p.seeRecords(1, 0)
+	link := p.eval(`document.querySelector("#rows a[download]").href`)
+	p.click("Pause")
+	shared.run(t, "felixctl topic delete reborn --yes; felixctl topic create reborn --partitions 1; seq 3 | felixctl produce reborn")
+	p.click("Resume")
+	p.seeRecords(4, 1)
+	p.seeIn("#rows .gap", "created again")
+	p.screenshots("tail-replaced")
+	if got := p.fetch(strings.TrimPrefix(link, p.base)); !strings.Contains(got, "created again") {
+		t.Errorf("the old row has downloaded %.100q", got)
+	}
+}
+
+func TestTailAndTrimOutlastAChangeOfLeader(t *testing.T) {
+	c := newCluster(t, 3)
+	c.run(t, "felixctl topic create moving --partitions 3 --replicas 3 -c retention.ms=-1")
+	producer, tail := c.kafka(t), c.admin(t)
+	tail.open("/streams/default/moving/tail")
+	tail.seeIn("#tail-status", "Live")
+	produce(t, producer, "moving", 3, 5)
+	tail.seeRecords(15, 0)
+	trim := c.admin(t)
+	trim.open("/streams/default/moving/trim?before=end")
+	trim.click("Delete records")
+	trim.fill("confirm", "moving")
+
+	check(t, c.Nodes[2].Kill()) // it leads one partition
+	produce(t, producer, "moving", 3, 2)
+	tail.seeRecords(21, 0)
+	trim.submit()
+	trim.see("Deleted 15 records")
+	c.expect(t, "felixctl consume moving --from start --exit | wc -l", "6")
+
+	trim.open("/nodes/" + c.Nodes[2].ID)
+	trim.see("start it again", "remove it")
+	trim.screenshots("node-down")
 }

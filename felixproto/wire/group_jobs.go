@@ -88,6 +88,8 @@ type JobInfo struct {
 	DueMillis      uint64
 	Worker, Reason string
 	Failure        JobFailure
+	// Blocker is the offset of the job that a blocked one waits for.
+	Blocker Opt[uint64]
 	// FailedMillis and Copied are as in the DeadLetter of a dead job.
 	FailedMillis uint64
 	Copied       bool
@@ -108,6 +110,7 @@ func (m *GroupJobList) codeFields(c *coder) {
 		numOmitZero(c, "due_ms", &j.DueMillis)
 		c.strOmitZero("worker", &j.Worker)
 		c.strOmitZero("reason", &j.Reason)
+		numOpt(c, "blocker", &j.Blocker)
 		j.Failure.code(c)
 		numOmitZero(c, "failed_ms", &j.FailedMillis)
 		c.booleanOmitZero("copied", &j.Copied)

@@ -31,14 +31,15 @@ type Position struct {
 var (
 	ErrNotATime = errors.New("not a time")
 	ErrSeconds  = errors.New("a number is a time in Unix milliseconds, and this one would be in 1970: " +
-		"append 000 to Unix seconds, or write a date like 2026-01-31")
+		"append 000 to Unix seconds, or write a date like 2026-01-31, with a time like 2026-01-31T14:30")
 )
 
 // ParseTime converts s to Unix milliseconds. It accepts Unix milliseconds, a duration before now, or a form of
-// ParseDateTime. It returns ErrSeconds for a number of 8 to 10 digits, which is Unix seconds or a date without dashes.
+// ParseDateTime. It returns ErrSeconds for another number of up to 10 digits than 0, which is Unix seconds, a date
+// without dashes or a time of day.
 func ParseTime(s string, now time.Time) (ms int64, err error) {
 	if ms, err := strconv.ParseInt(s, 10, 64); err == nil && ms >= 0 {
-		if 1e7 <= ms && ms < 1e10 {
+		if 0 < ms && ms < 1e10 {
 			return 0, ErrSeconds
 		}
 		return ms, nil

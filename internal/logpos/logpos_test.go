@@ -22,7 +22,7 @@ func TestTimeWithoutAZoneIsUTC(t *testing.T) {
 
 func TestUnixSecondsAreRejected(t *testing.T) {
 	for s, seconds := range map[string]bool{
-		"0": false, "9999999": false, "20260131": true, "1769817600": true, "10000000000": false,
+		"0": false, "1430": true, "20260131": true, "1769817600": true, "10000000000": false,
 	} {
 		if _, err := ParseTime(s, time.Now()); errors.Is(err, ErrSeconds) != seconds || !seconds && err != nil {
 			t.Errorf("%s: got %v", s, err)

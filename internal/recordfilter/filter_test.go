@@ -148,3 +148,22 @@ func TestFilterStopsWithinARecordWhenItsSearchEnds(t *testing.T) {
 		t.Errorf("got %v after reading %v", err, read)
 	}
 }
+
+func TestContainsFindsTextFromAnIndentedView(t *testing.T) {
+	for _, data := range []string{
+		`{"city":"Z\u00fcrich","note":"a, b","tags":[1,2],"x":"a,c"}`,
+		"{\"city\" :\"Zürich\",\n\"note\": \"a, b\", \"tags\": [ 1 ,2 ], \"x\":\"a,c\"}",
+	} {
+		for text, want := range map[string]bool{
+			`"city": "Zürich"`: true, `ity": "Zürich",   "note": "a, b`: true, `"tags": [    1,    2  ]`: true,
+			`"note": "a,  b"`: false, `"city": "Oslo"`: false, `[1 2]`: false, `"x": "a, c"`: false, `a, c`: false,
+		} {
+			if got := Contains([]byte(data), []byte(text)); got != want {
+				t.Errorf("%s in %s: got %t", text, data, got)
+			}
+		}
+	}
+	if Contains([]byte(`not JSON: "a":1`), []byte(`"a": 1`)) {
+		t.Error("the spaces of plain text were ignored")
+	}
+}

@@ -3,6 +3,7 @@ package recordfilter
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"strconv"
 	"strings"
@@ -111,8 +112,57 @@ func (v Value) contains(text string) bool {
 	return v.result.Type == gjson.JSON && strings.Contains(unescape(v.result.Raw), text)
 }
 
-// Contains reports whether text is in data, either as it is or, if data is JSON, written with escapes.
+// Contains reports whether text is in data. If data is JSON, it may also have escapes where text has characters, and
+// other white space between its tokens, so that text can be copied from an indented view.
 func Contains(data, text []byte) bool {
+	if containsEscaped(data, text) {
+		return true
+	}
+	if !bytes.ContainsAny(text, jsonSpace) || !bytes.ContainsAny(text, jsonPunctuation) {
+		return false
+	}
+	compact := jsontext.Value(nil)
+	for _, inString := range []bool{false, true} { // text may begin anywhere
+		part, ok := compactPart(text, inString)
+		if ok && compact == nil {
+			if compact = bytes.Clone(data); compact.Compact() != nil {
+				return false
+			}
+		}
+		if ok && containsEscaped(compact, part) {
+			return true
+		}
+	}
+	return false
+}
+
+const jsonSpace, jsonPunctuation = " \t\r\n", "{}[]:,"
+
+// compactPart removes the white space between the tokens of a part of a JSON text. It reports false if text is not one.
+func compactPart(text []byte, inString bool) (part []byte, ok bool) {
+	escaped, spaced := false, false
+	for _, c := range text {
+		switch {
+		case inString:
+			inString, escaped = c != '"' || escaped, c == '\\' && !escaped
+		case strings.IndexByte(jsonSpace, c) >= 0:
+			spaced = true
+			continue
+		case strings.IndexByte(jsonPunctuation, c) >= 0:
+			ok = true
+		case spaced && len(part) > 0 && strings.IndexByte(jsonPunctuation, part[len(part)-1]) < 0:
+			return nil, false // two values need punctuation between them
+		case c == '"':
+			inString = true
+		case strings.IndexByte("0123456789+-.Etrufalsen", c) < 0:
+			return nil, false
+		}
+		part, spaced = append(part, c), false
+	}
+	return part, ok
+}
+
+func containsEscaped(data, text []byte) bool {
 	if bytes.Contains(data, text) {
 		return true
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/queue"
 )
 
 var deadLettersMethod = newMethod("Jobs.ChangeDeadLetters", rpc.Forwarding, auth.ManageQueue, leading.changeDeadLetters)
@@ -77,11 +78,11 @@ func (l leading) changeDeadLetters(ctx context.Context, c DeadLetterCall) (int64
 	switch {
 	case err != nil:
 	case c.Discard && c.All:
-		count, err = q.DiscardAll(ctx)
+		count, err = q.DiscardAll(ctx, queue.AllDeadLetters)
 	case c.Discard:
 		err = q.Discard(ctx, c.Offset)
 	case c.All:
-		count, err = q.RedriveAll(ctx)
+		count, err = q.RedriveAll(ctx, queue.AllDeadLetters)
 	default:
 		err = q.Redrive(ctx, c.Offset, l.s.newPage(ctx, q.shard, l.MaxBytes))
 	}

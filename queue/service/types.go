@@ -30,6 +30,8 @@ type (
 	AckRange = queue.AckRange
 	// Info describes a queue on one partition.
 	Info = queue.Info
+	// Seen is queue.Seen.
+	Seen = queue.Seen
 	// JobInfo describes a job, with its record as a Reader has encoded it.
 	JobInfo = queue.JobInfo
 	// JobState is the state of a job.
@@ -58,6 +60,7 @@ const (
 
 	JobWaiting  = queue.JobWaiting
 	JobDead     = queue.JobDead
+	JobBlocked  = queue.JobBlocked
 	JobFinished = queue.JobFinished
 
 	MaxGroupNameBytes    = queue.MaxGroupNameBytes

@@ -237,3 +237,16 @@ type GroupDeletion struct {
 	Effect
 	Request GroupRequest `json:"request" jsonschema_description:"Send this to do exactly what a dry run has shown."`
 }
+
+// ScopeDeletionRequest deletes a cache, a namespace or a tenant.
+type ScopeDeletionRequest struct {
+	Contents       string `json:"contents,omitzero" jsonschema_description:"Reject the deletion unless it concerns the same streams and caches as the dry run that returned this."`
+	UnfinishedJobs int64  `json:"unfinished_jobs,omitzero" jsonschema_description:"Reject the action if it affects more jobs. The default is 0, and -1 accepts any."`
+	MaxRecords     *int64 `json:"max_records,omitzero" jsonschema_description:"Reject the deletion if there may be more records and keys."`
+}
+
+// ScopeDeletion is the result of a ScopeDeletionRequest.
+type ScopeDeletion struct {
+	Effect
+	Request ScopeDeletionRequest `json:"request" jsonschema_description:"Send this to do exactly what a dry run has shown."`
+}

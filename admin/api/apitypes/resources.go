@@ -7,6 +7,7 @@ type Stream struct {
 	TenantID          string     `json:"tenant_id"`
 	Namespace         string     `json:"namespace"`
 	Stream            string     `json:"stream"`
+	TopicID           string     `json:"topic_id,omitempty" jsonschema_description:"It differs if the stream is deleted and created again."`
 	Kind              string     `json:"kind" jsonschema:"enum=Stream,enum=Queue"`
 	Shards            int        `json:"shards"`
 	ReplicationFactor int        `json:"replication_factor"`

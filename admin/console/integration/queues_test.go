@@ -84,9 +84,10 @@ func TestQueues(t *testing.T) {
 	})
 	t.Run("a lower retention asks first", func(*testing.T) {
 		const settings = "/streams/mail/jobs/settings?config=retention.ms"
-		b.post(settings, "action", "set-config", "value", "1h").
+		warned := b.post(settings, "action", "set-config", "value", "1h", "force", "on").
 			want(http.StatusUnprocessableEntity, "up to 9 unfinished jobs", "Proceed anyway")
-		b.post(settings, "action", "set-config", "value", "1h", "force", "on").want(http.StatusOK)
+		b.confirmPage(warned, "set-config", "value", "1m", "force", "on").want(http.StatusUnprocessableEntity)
+		b.confirmPage(warned, "set-config", "value", "1h", "force", "on").want(http.StatusOK)
 	})
 	t.Run("cancelling requires the permission to consume", func(t *testing.T) {
 		reader := signIn(t, node, "reader", createUser(t, node, "reader", "stream.subscribe:stream:default/mail/jobs"))

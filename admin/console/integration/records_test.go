@@ -200,7 +200,7 @@ func TestStreamsWithoutAKafkaNameUseTheNativeProtocol(t *testing.T) {
 		b.post(path+"/publish", "action", "publish", "value", "second-value", "shard", "0", "headers", "a=b").
 			want(http.StatusOK, "felixctl produce "+ids.StreamName("default", name)+" second-value")
 		tail.until("second-value").want(http.StatusOK, ">a</button></dt><dd>b</dd>").without("first-value")
-		b.await(b.await(path, "first-value", "second-value").href(`href="([^"]*/value)"`), "second-value")
+		b.await(b.await(path, "first-value", "second-value").href(`href="([^"]*/value[^"]*)"`), "second-value")
 		b.get(path+"/shards").want(http.StatusOK, "online", "node-1")
 	}
 	b.get("/streams/default/orders.v1?start=time&time=1h").want(http.StatusOK, "first-value", "second-value")

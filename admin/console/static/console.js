@@ -31,6 +31,12 @@ on("click", "[data-theme-toggle]", () => {
 on("click", "[data-dialog]", (button) => document.getElementById(button.dataset.dialog).showModal());
 on("click", "[data-close]", (button) => button.closest("dialog").close());
 all("dialog[data-open]").forEach((dialog) => dialog.showModal());
+// A reload must not open a dialog that the user has closed.
+all("dialog[data-open]").forEach((dialog) => dialog.addEventListener("close", () => {
+  const url = new URL(location);
+  url.searchParams.delete("dialog");
+  history.replaceState(history.state, "", url);
+}));
 
 on("change", "[data-submit]", (field) => field.form.requestSubmit());
 
@@ -88,6 +94,30 @@ const cameBack = performance.getEntriesByType("navigation")[0]?.type === "back_f
 const formID = (cameBack && history.state?.formID) || document.querySelector("[name=form_id]")?.value;
 all("[name=form_id]").forEach((field) => (field.value = formID));
 history.replaceState({ formID }, "");
+
+// The tab keeps the text of a data-draft form until that has been applied, so that it outlasts a restart of the node. An
+// error page in place of the form shows it.
+const draftKey = `felix-draft ${document.getElementById("signout")?.dataset.user} ${location.pathname}`;
+const draftFields = (form) => [...form.querySelectorAll("textarea, input:not([type]), input[type=number]")];
+on("input", "[data-draft]", (form) => {
+  try {
+    sessionStorage.setItem(draftKey, JSON.stringify(Object.fromEntries(draftFields(form).map((f) => [f.name, f.value]))));
+  } catch {
+    sessionStorage.removeItem(draftKey); // the text is too large, and an older one must not return
+  }
+});
+on("submit", "[data-draft]", () => sessionStorage.setItem("felix-sent-draft", draftKey));
+on("submit", "#signout", () => sessionStorage.clear());
+if (document.getElementById("flash")) sessionStorage.removeItem(sessionStorage.getItem("felix-sent-draft"));
+sessionStorage.removeItem("felix-sent-draft");
+for (const [name, text] of Object.entries(JSON.parse(sessionStorage.getItem(draftKey)) ?? {})) {
+  const field = document.querySelector("[data-draft]")?.elements[name], shown = document.getElementById("draft");
+  if (field && !field.value) field.value = text;
+  if (!shown || !text) continue;
+  const element = (tag, textContent) => Object.assign(document.createElement(tag), { textContent });
+  shown.lastElementChild.append(element("dt", name), element("dd", text));
+  shown.hidden = false;
+}
 
 // A data-preview form holds the inputs of a preview, which the page's other forms confirm. An edit withdraws their
 // buttons until the next preview.

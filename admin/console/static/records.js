@@ -32,8 +32,12 @@ on("click", "[data-column]", (button) => {
   const previous = document.referrer && new URL(document.referrer);
   const url = previous.origin === origin && previous.pathname === list ? previous : new URL(list || location, location);
   const columns = url.searchParams.getAll("column");
+  if (columns.length >= 8 && !columns.includes(field)) {
+    showProblem("A list can have at most 8 columns. Remove one first.");
+    return document.getElementById("offline").scrollIntoView({ block: "nearest" });
+  }
   url.searchParams.delete("column");
-  for (const name of columns.includes(field) ? columns.filter((c) => c !== field) : [...columns, field].slice(-8)) {
+  for (const name of columns.includes(field) ? columns.filter((c) => c !== field) : [...columns, field]) {
     url.searchParams.append("column", name);
   }
   url.hash = button.closest("[data-record]")?.dataset.record ?? "";
@@ -85,7 +89,7 @@ function rememberList(field, position) {
     const isWhole = field.value.startsWith(`${selection}.`) && !document.getElementById("rows").dataset.trimmed;
     const offsets = (isWhole ? field.value : position).split(".").slice(1);
     for (const row of rows) {
-      const [shard, offset] = row.dataset.record.split(":"), i = selection === "all" ? shard : 0;
+      const [shard, offset] = row.dataset.record.split(":"), i = selection.startsWith("all") ? shard : 0;
       if (i < offsets.length) offsets[i] = offsets[i] < 0 ? offset : Math.min(offsets[i], offset);
     }
     from = [selection, ...offsets].join(".");

@@ -204,8 +204,10 @@ func (a *app) backupPruneCommand() *cobra.Command {
 				strings.Join(others, ", "))
 			action += fmt.Sprintf(", including %d of another cluster", len(others))
 		}
-		if err := a.Confirm(action); err != nil {
-			return err
+		if n > 0 { // otherwise only objects that no backup uses are deleted
+			if err := a.Confirm(action); err != nil {
+				return err
+			}
 		}
 		freed, err := repo.Prune(ctx, list[n])
 		if err != nil {

@@ -242,9 +242,7 @@ func mutableCacheFields(c apitypes.Cache) [][]string {
 func (a *app) cacheRemoveCommand() *cobra.Command {
 	r := cli.DeleteSpec{
 		Kind: "cache", Path: func(c *cli.ControlClient, name string) string { return c.NamespacePath("caches", name) },
-		Describe: func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {
-			return "and its keys and counters", c.Do(ctx, http.MethodGet, c.NamespacePath("caches", name), nil, nil)
-		},
+		HasData: true,
 	}
 	return &cobra.Command{
 		Use: "rm NAME...", Aliases: []string{"remove", "delete"},

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
 )
 
 // This file has what the commands for the resources of the control API have in common.
@@ -49,18 +51,19 @@ func LookupError(kind, name string, err error) error {
 type DeleteSpec struct {
 	Kind string // such as "cache"
 	Path func(c *ControlClient, name string) string
-	// Describe checks that the resource exists and returns text for the confirmation prompt, such as "and its records".
+	// Describe checks that the resource exists and returns text for the confirmation prompt, such as "and its rules".
+	// It is nil for a cache or a namespace.
 	Describe func(ctx context.Context, c *ControlClient, name string) (string, error)
+	// HasData means that the server previews and guards the deletion.
+	HasData bool
 }
 
 // Run returns a cobra RunE function that looks up all named resources, asks for confirmation and deletes them.
 func (r DeleteSpec) Run(a *App) func(*cobra.Command, []string) error {
 	return a.WithControl(func(ctx context.Context, c *ControlClient, names []string) error {
 		return DeleteAll(a, Unique(names), "NAME", func(name string) (string, func() error, error) {
-			contents, err := r.Describe(ctx, c, name)
-			return strings.TrimSpace("permanently delete " + r.Kind + " " + name + " " + contents), func() error {
-				return WithOp("delete "+r.Kind+" "+name, c.Do(ctx, http.MethodDelete, r.Path(c, name), nil, nil))
-			}, LookupError(r.Kind, name, err)
+			summary, run, err := r.plan(ctx, a, c, name)
+			return summary, func() error { return WithOp("delete "+r.Kind+" "+name, run()) }, LookupError(r.Kind, name, err)
 		}, func(r DeleteResult) DeleteResult { return r })
 	})
 }
@@ -91,16 +94,27 @@ func DeleteAll[Row any](
 	return out.Print(a, column)
 }
 
-// CountItems returns the number of items in a paginated list by fetching every page.
-func CountItems(ctx context.Context, c *ControlClient, path string) (int, error) {
-	n := 0
-	for _, err := range ListItems[struct{}](ctx, c, path, nil) {
-		if err != nil {
-			return 0, err
+// plan describes what deleting a resource loses, and returns the function that deletes it.
+func (r DeleteSpec) plan(
+	ctx context.Context, a *App, c *ControlClient, name string,
+) (_ string, _ func() error, err error) {
+	var rest string
+	if r.Describe != nil {
+		if rest, err = r.Describe(ctx, c, name); err != nil {
+			return "", nil, err
 		}
-		n++
 	}
-	return n, nil
+	if !r.HasData {
+		run := func() error { return c.Do(ctx, http.MethodDelete, r.Path(c, name), nil, nil) }
+		return strings.TrimSpace("permanently delete " + r.Kind + " " + name + " " + rest), run, nil
+	}
+	var preview apitypes.ScopeDeletion
+	action := a.NewAction(c, r.Path(c, name)+"/delete")
+	err = action.Preview(ctx, preview.Request, &preview)
+	preview.Request.UnfinishedJobs = action.Accepts(preview.Request.UnfinishedJobs)
+	preview.Request.MaxRecords = action.Limit(preview.Request.MaxRecords)
+	run := func() error { return action.Run(ctx, preview.Request, nil) }
+	return strings.TrimSpace(preview.Summary + " " + rest), run, cmp.Or(err, action.Show(&preview.Effect, false))
 }
 
 // PrintList streams items as a table or JSON array. cells returns an item's table row and may fill in its defaults.

@@ -19,7 +19,7 @@ func TestTenantsAndNamespaces(t *testing.T) {
 	expectRun(t, cli.ExitNotFound, "", []string{"cache", "ls", "-n", "none", c},
 		"namespace none does not exist: see felixctl namespace ls, or create it with felixctl namespace create none")
 	expectRun(t, cli.ExitUsage, "", []string{"namespace", "rm", "shop", c},
-		"namespace shop and all data in its 1 topic")
+		"namespace shop with 1 topic")
 	expectRun(t, cli.ExitNotFound, "", []string{"namespace", "rm", "none", "--yes", c}, "felixctl namespace ls")
 	gone := decode[[]cli.DeleteResult](t,
 		expectRun(t, cli.ExitOK, "", []string{"namespace", "rm", "shop", "--yes", "--json", c}))
@@ -137,8 +137,8 @@ func TestCaches(t *testing.T) {
 		"display_name  Sessions")
 	expectRun(t, cli.ExitNotFound, "", []string{"cache", "set", "none", "--display-name", "x", c}, "felixctl cache ls")
 	expectRun(t, cli.ExitOK, "", []string{"__complete", "cache", "info", c, ""}, "sessions\n")
-	expectRun(t, cli.ExitUsage, "", []string{"cache", "rm", "sessions", c}, "and its keys and counters, pass --yes")
-	expectRun(t, cli.ExitUsage, "", []string{"namespace", "rm", "default", c}, "and 1 cache, pass --yes")
+	expectRun(t, cli.ExitUsage, "", []string{"cache", "rm", "sessions", c}, "(no keys), pass --yes")
+	expectRun(t, cli.ExitUsage, "", []string{"namespace", "rm", "default", c}, "and 1 cache (no keys), pass --yes")
 	expectRun(t, cli.ExitNotFound, "", []string{"cache", "rm", "sessions", "none", "--yes", c}, "nothing was deleted")
 	expectRun(t, cli.ExitOK, "", []string{"cache", "rm", "sessions", "--yes", c}, "sessions  deleted")
 	if got := decode[[]apitypes.Cache](t, expectRun(t, cli.ExitOK, "", []string{"cache", "ls", "--json", c})); len(got) != 0 {

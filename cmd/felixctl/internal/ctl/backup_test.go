@@ -24,7 +24,7 @@ func TestBackup(t *testing.T) {
 
 	created := decode[struct{ ID string }](t, expectRun(t, cli.ExitOK, "", []string{"backup", "create", dir, "--json", c}))
 	expectRun(t, cli.ExitUsage, "", []string{"backup", "prune", dir, "--yes"}, "--keep")
-	expectRun(t, cli.ExitOK, "", []string{"backup", "prune", dir, "--keep", "2", "--yes"}, "deleted 0 backups")
+	expectRun(t, cli.ExitOK, "", []string{"backup", "prune", dir, "--keep", "2"}, "deleted 0 backups")
 	expectRun(t, cli.ExitOK, "", []string{"backup", "ls", dir}, created.ID)
 	expectRun(t, cli.ExitOK, "", []string{"backup", "verify", dir, "--backup", created.ID}, "is intact")
 }

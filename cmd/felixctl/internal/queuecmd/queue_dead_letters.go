@@ -144,7 +144,7 @@ func (a *app) redriveAll(ctx context.Context, q *queueTarget) error {
 		if err != nil {
 			return counts{}, err
 		}
-		n, err := q.RedriveAll(ctx, shard)
+		n, err := q.RedriveSeen(ctx, shard, before)
 		return counts{n, max(int(before.DeadLetters)-n, 0)}, err
 	}
 	results, err := mapShards(ctx, q, q.shards, concurrentRequests, redrive)
@@ -165,10 +165,23 @@ func (a *app) redriveAll(ctx context.Context, q *queueTarget) error {
 }
 
 func (a *app) discardAll(ctx context.Context, q *queueTarget) error {
-	if err := a.Confirm("discard all dead letters of " + q.name); err != nil {
+	infos, err := mapShards(ctx, q, q.shards, concurrentRequests, q.Describe)
+	if err != nil {
 		return err
 	}
-	counts, err := mapShards(ctx, q, q.shards, concurrentRequests, q.DiscardAll)
+	var shown int64
+	seen := map[uint32]client.QueueInfo{}
+	for i, info := range infos {
+		shown, seen[q.shards[i]] = shown+info.DeadLetters, info
+	}
+	if shown > 0 {
+		if err := a.Confirm("discard " + units.CountNoun(shown, "dead letter") + " of " + q.name); err != nil {
+			return err
+		}
+	}
+	counts, err := mapShards(ctx, q, q.shards, concurrentRequests, func(ctx context.Context, shard uint32) (int, error) {
+		return q.DiscardSeen(ctx, shard, seen[shard])
+	})
 	total := 0
 	for _, n := range counts {
 		total += n

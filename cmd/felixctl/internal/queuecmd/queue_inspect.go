@@ -25,6 +25,7 @@ type JobInfoRow struct {
 	Attempts    int         `json:"attempts"`
 	DueMs       int64       `json:"due_ms,omitempty"`
 	Worker      string      `json:"worker,omitempty"`
+	Blocker     *int64      `json:"blocker,omitempty"`
 	Reason      string      `json:"reason,omitempty"`
 	LastFailure *FailureRow `json:"last_failure,omitempty"`
 	*recordio.Content
@@ -74,9 +75,13 @@ func decodeJob(d *recordio.Decoder, j *client.JobInfo) *recordio.Record {
 func (l *jobLister) add(j client.JobInfo) error {
 	row := JobInfoRow{
 		Shard: j.Shard, Offset: j.Offset, State: string(j.State), Attempts: j.Attempts, Worker: j.Worker, Reason: j.Reason,
-		LastFailure: failureRow(j.LastFailure),
+		LastFailure: failureRow(j.LastFailure), Blocker: j.Blocker,
 	}
 	l.count++
+	state := row.State
+	if j.Blocker != nil {
+		state += " by " + JobRow{Shard: j.Shard, Offset: *j.Blocker}.id()
+	}
 	var due, key, value string
 	if !j.Due.IsZero() {
 		row.DueMs, due = j.Due.UnixMilli(), j.Due.UTC().Format(time.RFC3339)
@@ -92,7 +97,7 @@ func (l *jobLister) add(j client.JobInfo) error {
 		}
 		return cli.OrDash(cli.EscapeUnprintable(text))
 	}
-	return l.Add(row, JobRow{Shard: j.Shard, Offset: j.Offset}.id(), short(row.State), strconv.Itoa(j.Attempts),
+	return l.Add(row, JobRow{Shard: j.Shard, Offset: j.Offset}.id(), short(state), strconv.Itoa(j.Attempts),
 		short(due), short(j.Worker), short(key), short(value), row.LastFailure.cell())
 }
 

@@ -189,7 +189,14 @@ a partition are cancelled in the given order, so in an ordered queue, name the l
 		}
 		outcomes, errs := make([]client.CancelOutcome, len(jobs)), make([]error, len(jobs))
 		// In an ordered queue, cancelling a job lets the next one of its key start, so the order of the arguments matters.
-		callInShardOrder(jobs, func(i int) { outcomes[i], errs[i] = cancel(ctx, jobs[i].Shard, jobs[i].Offset) })
+		callInShardOrder(jobs, func(i int) {
+			if outcomes[i], errs[i] = cancel(ctx, jobs[i].Shard, jobs[i].Offset); outcomes[i] != client.JobFinished {
+				return
+			}
+			if info, _ := q.Job(ctx, jobs[i].Shard, jobs[i].Offset); info.State == client.StateDead {
+				a.Warnf("job %s is a dead letter: felixctl queue discard removes it", rowOf(jobs[i]).id())
+			}
+		})
 		var failed, running error
 		view, rows := make([]CancelRow, len(jobs)), make([][]string, len(jobs))
 		for i, job := range jobs {

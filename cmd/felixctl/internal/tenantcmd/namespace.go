@@ -2,14 +2,12 @@ package tenantcmd
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 
 	"github.com/spf13/cobra"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/internal/units"
 )
 
 func (a *app) namespaceCommand() *cobra.Command {
@@ -55,24 +53,8 @@ func (a *app) namespaceCreateCommand() *cobra.Command {
 
 func (a *app) namespaceRemoveCommand() *cobra.Command {
 	r := cli.DeleteSpec{
-		Kind: "namespace", Path: func(c *cli.ControlClient, name string) string { return c.TenantPath("namespaces", name) },
-		Describe: func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {
-			if err := c.Do(ctx, http.MethodGet, c.TenantPath("namespaces", name), nil, nil); err != nil {
-				return "", err
-			}
-			// Listing requires additional permissions. Without them, omit the counts.
-			streams, err := cli.CountItems(ctx, c, c.TenantPath("namespaces", name, "streams"))
-			if err != nil {
-				return "and all its topics, records and caches", nil //nolint:nilerr // the counts are optional
-			}
-			caches, err := cli.CountItems(ctx, c, c.TenantPath("namespaces", name, "caches"))
-			if err != nil {
-				//nolint:nilerr // the counts are optional
-				return fmt.Sprintf("and all data in its %s and its caches", units.CountNoun(streams, "topic")), nil
-			}
-			return fmt.Sprintf("and all data in its %s and %s", units.CountNoun(streams, "topic"),
-				units.CountNoun(caches, "cache")), nil
-		},
+		Kind: "namespace", HasData: true,
+		Path: func(c *cli.ControlClient, name string) string { return c.TenantPath("namespaces", name) },
 	}
 	return &cobra.Command{
 		Use: "rm NAME...", Aliases: []string{"remove", "delete"}, Short: "Delete namespaces and all their contents",

@@ -104,13 +104,14 @@ func usesDevelopmentToken(c *cli.ControlClient) bool {
 
 func (a *app) tenantRemoveCommand() *cobra.Command {
 	r := cli.DeleteSpec{
-		Kind: "tenant", Path: func(_ *cli.ControlClient, name string) string { return cli.JoinPath("v1", "tenants", name) },
+		Kind: "tenant", HasData: true,
+		Path: func(_ *cli.ControlClient, name string) string { return cli.JoinPath("v1", "tenants", name) },
 		Describe: func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {
 			_, err := getTenant(ctx, c, name)
 			if err == nil && name == cli.DevelopmentTenant && usesDevelopmentToken(c) {
 				a.Warnf("tenant %s holds the development node's signing key: %s", name, developmentKeyWarning)
 			}
-			return "and all its namespaces, topics, records, caches, access rules and signing keys", err
+			return "and its users, access rules and signing keys", err
 		},
 	}
 	return &cobra.Command{

@@ -84,6 +84,9 @@ the requested settings.`,
 		return err
 	}
 	cmd.RunE = a.withTopicAdmin(func(ctx context.Context, a *topicAdmin, _ []string) error {
+		if err := a.confirmPartitions(int(f.partitions)); err != nil {
+			return err
+		}
 		return a.createAll(ctx, names, &f)
 	})
 	return cmd

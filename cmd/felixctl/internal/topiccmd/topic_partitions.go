@@ -3,6 +3,7 @@ package topiccmd
 import (
 	"cmp"
 	"context"
+	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -38,6 +39,9 @@ Until metadata version 4 is finalized, the command asks for confirmation. Partit
 			return cli.RejectedErrorf("%s already has %s: --count is the new total, and --num the number to add",
 				name, units.CountNoun(before, "partition"))
 		}
+		if err := a.confirmPartitions(total); err != nil {
+			return err
+		}
 		if err := a.confirmUncheckedGrowth(ctx, t); err != nil {
 			return err
 		}
@@ -69,4 +73,12 @@ func (a *topicAdmin) confirmUncheckedGrowth(ctx context.Context, t *topic) error
 		return err
 	}
 	return a.checkSameTopic(ctx, t)
+}
+
+// confirmPartitions asks on a terminal before a topic gets an unusual number of partitions. A script needs no --yes.
+func (a *app) confirmPartitions(total int) error {
+	if total <= kafka.ManyPartitions || !a.Proc.InTerminal || !a.Proc.OutTerminal {
+		return nil
+	}
+	return a.Confirm(fmt.Sprintf("give a topic %d partitions, which each use memory and files, and cannot be removed", total))
 }

@@ -134,7 +134,7 @@ func (a *topicAdmin) planTrim(
 	}
 	for _, p := range slices.Sorted(maps.Keys(starts)) {
 		r := ranges[kafka.Partition{Topic: t.Topic, Index: p}]
-		if before.Kind == logpos.FromOffset && before.Value > r.End {
+		if before.Kind == logpos.FromOffset && before.Value > r.End && r.End > r.Start {
 			return nil, cli.RejectedErrorf("partition %d of %s ends at offset %d: select others with --partition, "+
 				"or use --before end to delete all records", p, t.Topic, r.End)
 		}
