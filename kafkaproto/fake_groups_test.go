@@ -117,8 +117,8 @@ func (g *fakeGroups) Join(r *groups.JoinRequest, done func(*groups.JoinResult)) 
 	g.finish(func() { done(&res) })
 }
 
-func (*fakeGroups) StreamsHeartbeat(_ *groups.StreamsHeartbeatRequest, done func(groups.StreamsHeartbeatResult)) {
-	done(groups.StreamsHeartbeatResult{})
+func (g *fakeGroups) StreamsHeartbeat(_ *groups.StreamsHeartbeatRequest, done func(groups.StreamsHeartbeatResult)) {
+	done(groups.StreamsHeartbeatResult{Err: loadField(g, &g.err)})
 }
 
 func (g *fakeGroups) StreamsDisconnect(_ groups.Key, member string, _ uint64) {

@@ -30,6 +30,11 @@ const (
 	acceptableRecoveryLag = 10_000
 )
 
+// joinRetryDelay postpones the response that asks a joining member to retry. The Java client repeats a join without a
+// backoff, and the successor of a static member may have to retry for a whole session. A joining member has no tasks,
+// so the delay blocks no commit.
+const joinRetryDelay = 100 * time.Millisecond
+
 func handleStreamsGroupHeartbeat(c *call) {
 	req := c.req.(*kmsg.StreamsGroupHeartbeatRequest)
 	resp := c.emptyResponse().(*kmsg.StreamsGroupHeartbeatResponse)
@@ -38,14 +43,21 @@ func handleStreamsGroupHeartbeat(c *call) {
 		c.replyStreamsHeartbeat(resp, groups.StreamsHeartbeatResult{Err: err})
 		return
 	}
-	if r.Epoch == roster.JoinEpoch {
+	joins := r.Epoch == roster.JoinEpoch
+	if joins {
 		c.syncMetadata() // the client fails at once if a topic has the size from before a recent change
 	}
 	c.conn.streamsMembers.add(streamsMember{r.Key, r.ID})
 	resp.MemberID = r.ID
 	done := deferResponse(c, groups.StreamsHeartbeatResult{Err: groups.ErrNotCoordinator},
 		func(c *call, res groups.StreamsHeartbeatResult) { c.replyStreamsHeartbeat(resp, res) })
-	c.srv.opts.Groups.StreamsHeartbeat(r, done)
+	c.srv.opts.Groups.StreamsHeartbeat(r, func(res groups.StreamsHeartbeatResult) {
+		if joins && errcode.Of(res.Err) == errcode.CoordinatorLoading {
+			time.AfterFunc(joinRetryDelay, func() { done(res) })
+			return
+		}
+		done(res)
+	})
 }
 
 // newStreamsHeartbeat authorizes and converts req.
