@@ -17,6 +17,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/config/kafkaimage"
 	"github.com/felixlog/felix/server/internal/seed"
 )
 
@@ -58,7 +59,7 @@ func (a *advertiser) advertise(ctx context.Context, text string) error {
 	next.kafka = slices.Clone(next.kafka)
 	var names []string
 	for _, l := range next.kafka {
-		if l.Name != config.ToolsListener { // felixctl needs its address in order to correct a mistake
+		if l.Name != kafkaimage.ToolsListener { // felixctl needs its address in order to correct a mistake
 			names = append(names, l.Name)
 		}
 	}
@@ -66,7 +67,7 @@ func (a *advertiser) advertise(ctx context.Context, text string) error {
 		return errcode.Newf(errcode.InvalidRequest, "advertised listeners: write NAME://HOST:PORT, with one of the names %s",
 			strings.Join(names, ", "))
 	}
-	addrs, err := config.ParseAdvertised(text, next.kafka[0].Name)
+	addrs, err := kafkaimage.ParseAdvertised(text, next.kafka[0].Name)
 	if err != nil {
 		return errcode.Newf(errcode.InvalidRequest, "advertised listeners: %v", err)
 	}

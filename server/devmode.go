@@ -11,6 +11,7 @@ import (
 	"github.com/felixlog/felix/internal/devlink"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/config/kafkaimage"
 	"github.com/felixlog/felix/server/internal/devmode"
 )
 
@@ -19,7 +20,7 @@ func (n *Node) startDevMode(ctx context.Context, now func() time.Time) error {
 	issuer := devmode.NewIssuer(&n.config, n.seeder.DevKeyring(), now)
 	addrs := devmode.Addresses(n.listeners.addrs)
 	for _, l := range n.listeners.kafka {
-		if l.Name == config.ToolsListener {
+		if l.Name == kafkaimage.ToolsListener {
 			addrs.Kafka = l.Advertise
 		}
 	}

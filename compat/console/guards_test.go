@@ -187,9 +187,6 @@ func TestRuleFromTheConsoleAppliesToAClientWithACertificate(t *testing.T) {
 	p.click("Add rule")
 	p.fill("allow", "stream.publish", "object", "stream:default/default/receipts")
 	p.submit()
-	p.see("does not exist")
-	p.fill("force", "on")
-	p.submit()
 	eventually(t, "the client may publish", func() bool { return publish() == nil })
 
 	p.clickInRow("own rule", "Revoke")

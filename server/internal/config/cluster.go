@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/server/internal/config/syntax"
 )
 
 // The roles of a node.
@@ -95,7 +96,7 @@ func bindControllers(p *[]Controller) binding {
 
 // isReachable reports whether addr has a specific host and port.
 func isReachable(addr string) bool {
-	return checkAddr(addr) == nil && portOf(addr) != "" && !isWildcard(addr)
+	return syntax.CheckAddr(addr) == nil && syntax.PortOf(addr) != "" && !isWildcard(addr)
 }
 
 func isWildcard(addr string) bool {
@@ -142,41 +143,41 @@ func (c *Config) validateRoles() error {
 }
 
 func (c *ClusterConfig) validateTimings() []error {
-	var errs errorList
+	var errs syntax.ErrorList
 	if 2*c.HeartbeatInterval > c.ExpiryTimeout {
-		errs.addf("node_heartbeat_interval_ms must be at most half of node_expiry_timeout_ms, or leases would lapse")
+		errs.Addf("node_heartbeat_interval_ms must be at most half of node_expiry_timeout_ms, or leases would lapse")
 	}
 	if c.SuspectAfter != 0 && c.SuspectAfter < 2*c.PingInterval {
-		errs.addf("leader_suspect_after_ms must be 0 or at least twice peer_ping_interval_ms")
+		errs.Addf("leader_suspect_after_ms must be 0 or at least twice peer_ping_interval_ms")
 	}
 	return errs
 }
 
 func (l *Loaded) validateCluster() []error {
 	c := &l.Config.Cluster
-	errs := errorList(append(c.validateTimings(), l.Config.validateRoles(), l.Config.validateSharedDevMode()))
+	errs := syntax.ErrorList(append(c.validateTimings(), l.Config.validateRoles(), l.Config.validateSharedDevMode()))
 	if !c.Enabled() {
 		if c.Advertise+c.CertFile+c.KeyFile+c.CAFile != "" || c.DefaultReplicationFactor > 1 {
-			errs.addf("peer_advertise_addr, peer_tls and a default_replication_factor above 1 need a cluster: set controllers")
+			errs.Addf("peer_advertise_addr, peer_tls and a default_replication_factor above 1 need a cluster: set controllers")
 		}
 		return errs
 	}
 	if l.Origins["node_id"] == "default" {
-		errs.addf("controllers is set, so node_id must be set too; a node that ran without it is named %s", l.Config.NodeID)
+		errs.Addf("controllers is set, so node_id must be set too; a node that ran without it is named %s", l.Config.NodeID)
 	}
 	if listed := c.controllerAddr(l.Config.NodeID); !isReachable(c.Advertise) {
-		errs.addf("set peer_advertise_addr to a host and port that other nodes can reach")
+		errs.Addf("set peer_advertise_addr to a host and port that other nodes can reach")
 	} else if listed != "" && listed != c.Advertise {
-		errs.addf("controllers lists this node, %s, at %s, but its peer_advertise_addr is %s: if its address has "+
+		errs.Addf("controllers lists this node, %s, at %s, but its peer_advertise_addr is %s: if its address has "+
 			"changed, use the new one in both settings; if it is another node, give it its own node_id",
 			l.Config.NodeID, listed, c.Advertise)
 	}
 	if !c.AllowUnauthenticated && slices.Contains([]string{c.CertFile, c.KeyFile, c.CAFile}, "") {
-		errs.addf("a cluster needs peer_tls.cert, peer_tls.key and peer_tls.ca: generate them with felix init, " +
+		errs.Addf("a cluster needs peer_tls.cert, peer_tls.key and peer_tls.ca: generate them with felix init, " +
 			"or set FELIX_INTERNAL_ALLOW_UNAUTHENTICATED=true on a trusted network")
 	}
 	if native := l.Config.NativeListen; native != "" && isWildcard(native) && l.Config.Native.Advertise == "" {
-		errs.addf("quic_bind %s is a wildcard address: set client_advertise_addr, so that clients can find this node", native)
+		errs.Addf("quic_bind %s is a wildcard address: set client_advertise_addr, so that clients can find this node", native)
 	}
 	return errs
 }

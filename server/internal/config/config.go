@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/server/internal/config/kafkaimage"
+	"github.com/felixlog/felix/server/internal/config/syntax"
 )
 
 // Config is a node's validated configuration, as returned by Load. The settings table defines the name, default,
@@ -56,11 +58,11 @@ type Config struct {
 	// Open is development mode on all interfaces, which the container image uses if it has no configuration.
 	Open bool
 	// InitialTopics and UnusedVolume are set only in open mode. UnusedVolume warns of a volume at Kafka's data path.
-	InitialTopics  []InitialTopic
+	InitialTopics  []kafkaimage.InitialTopic
 	UnusedVolume   string
 	NoCluster      string            // warns of Kafka's variables that imply further brokers, in open mode
 	TopicOverrides map[string]string // defaults of topic configs from Kafka's variables, in open mode
-	Container      ContainerSecurity
+	Container      kafkaimage.ContainerSecurity
 }
 
 // KafkaConfig configures the Kafka listener.
@@ -82,7 +84,7 @@ type KafkaConfig struct {
 	CertificateUser     string
 	MaxSessionLifetime  time.Duration // 0 is unlimited
 
-	NamedListen, NamedAdvertise, NamedSecurity PerListener // see Listeners
+	NamedListen, NamedAdvertise, NamedSecurity syntax.PerListener // see Listeners
 }
 
 // Credential is a statically configured SASL PLAIN user. The user name is the tenant.

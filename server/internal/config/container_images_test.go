@@ -6,10 +6,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/felixlog/felix/server/internal/config/kafkaimage"
 )
 
 func TestOpenModeParsesTopicsToCreate(t *testing.T) {
-	want := []InitialTopic{{"a", 3, ""}, {"b.c", 1, "compact"}}
+	want := []kafkaimage.InitialTopic{{Name: "a", Partitions: 3}, {Name: "b.c", Partitions: 1, CleanupPolicy: "compact"}}
 	for _, environ := range [][]string{
 		{"KAFKA_CREATE_TOPICS=a:3:1, b.c:1:3:compact,"},
 		{"KAFKA_CREATE_TOPICS=a:3:1\nb.c:1:3:compact\n", `KAFKA_CREATE_TOPICS_SEPARATOR=$'\n'`},
@@ -52,7 +54,7 @@ func TestBitnamiWithoutListenersAdvertisesTheContainer(t *testing.T) {
 }
 
 func TestOpenModeAdvertisesLikeDebeziumsImage(t *testing.T) {
-	own := cmp.Or(containerIP(), "127.0.0.1") + ":9092"
+	own := cmp.Or(kafkaimage.ContainerIP(), "127.0.0.1") + ":9092"
 	for _, c := range []struct{ variables, want string }{
 		{"ZOOKEEPER_CONNECT=z:2181", own},
 		{"NODE_ROLE=combined", own},
@@ -76,7 +78,7 @@ func TestOpenModeAcceptsTheLargestValueOfEveryTime(t *testing.T) {
 		"log.flush.interval.ms", "log.cleaner.delete.retention.ms", "log.cleaner.min.compaction.lag.ms",
 		"log.segment.delete.delay.ms", "log.message.timestamp.after.max.ms",
 	}
-	for key := range kafkaEquivalents {
+	for key := range kafkaimage.Equivalents {
 		isMinimum := key == "group.min.session.timeout.ms" // must not exceed the maximum
 		if !isMinimum && (strings.HasSuffix(key, ".ms") || strings.HasSuffix(key, ".minutes")) {
 			keys = append(keys, key)

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/felixlog/felix/server/internal/config/kafkaimage"
 )
 
 const (
@@ -50,16 +52,16 @@ func TestContainerStopsForSecurityThatItDoesNotUnderstand(t *testing.T) {
 		{"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTXT:SASL_PLAINTEXT", "has no protocol"},
 		{"KAFKA_LISTENER_SECURITY_PRTCOL_MAP=PLAINTEXT:sasl_plaintext", "did you mean"},
 		{"KAFKA_LISTENERS=PLAINTEXT://:9092|KAFKA_SECURITY_PROTOCOL=SASL_PLAINTEXT", "has no authentication"},
-		{"KAFKA_SSL_KEYSTORE_PASSWORD=hunter2", productionGuide},
+		{"KAFKA_SSL_KEYSTORE_PASSWORD=hunter2", kafkaimage.ProductionGuide},
 		{authorizer + "KAFKA_SUPER_USER=User:a", "did you mean KAFKA_SUPER_USERS"},
 		{authorizer + "KAFKA_SUPER_USERS=User:a,User:b", "semicolon"},
 		{authorizer + "KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=flase", "true or false"},
-		{authorizer + "KAFKA_PRINCIPAL_BUILDER_CLASS=Mine", productionGuide},
+		{authorizer + "KAFKA_PRINCIPAL_BUILDER_CLASS=Mine", kafkaimage.ProductionGuide},
 		{saslListener + "KAFKA_SASL_ENABLED_MECHANISMS=PLAIN,GSSAPI", "GSSAPI"},
 		{saslListener + "KAFKA_LISTENER_NAME_MYHOST_PLAIN" + plainJAAS + `user_a="hunter2";`, "did you mean"},
 		{saslListener + "KAFKA_OPTS=-Djava.security.auth.login.config=/missing", "mount the JAAS file"},
 		{saslListener + "KAFKA_CLIENT_USERS=a,b|KAFKA_CLIENT_PASSWORDS=hunter2", "same number"},
-		{hostPrefix + "PLAIN_SASL_SERVER_CALLBACK_HANDLER_CLASS=Ldap", productionGuide},
+		{hostPrefix + "PLAIN_SASL_SERVER_CALLBACK_HANDLER_CLASS=Ldap", kafkaimage.ProductionGuide},
 		{hostPrefix + "PLAIN_SASL_JAAS_CONFIG=Krb5LoginModule required;", "Krb5LoginModule"},
 		{plainUsers + `user_a="hunter2"`, "expected JAAS entries"},
 		{plainUsers + `user_a="hunter2;`, "expected JAAS entries"},

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/server/internal/config/kafkaimage"
 )
 
 // loadInImage loads space-separated variables as the container image would, with dir as its configuration directory.
@@ -32,7 +33,7 @@ func TestOpenModeFollowsKafkaListeners(t *testing.T) {
 		}
 		var got []string
 		for _, k := range l.Config.Kafka.Listeners() {
-			if k.Name != ToolsListener {
+			if k.Name != kafkaimage.ToolsListener {
 				got = append(got, k.Name, k.Listen, k.Advertise)
 			}
 		}
@@ -57,7 +58,7 @@ func TestOpenModeAppliesBrokerConfigs(t *testing.T) {
 	if len(l.Warnings) != 2 || !strings.HasSuffix(l.Warnings[1], ": KAFKA_HEAP_OPTS, KAFKA_NODE_ID") {
 		t.Errorf("got warnings %q", l.Warnings)
 	}
-	for _, key := range kafkaEquivalents {
+	for _, key := range kafkaimage.Equivalents {
 		if !slices.ContainsFunc(settings(), func(s setting) bool { return s.Key == key }) {
 			t.Errorf("%s is not a setting", key)
 		}
@@ -83,11 +84,11 @@ func TestOpenModeAcceptsKafkasLargestLimits(t *testing.T) {
 
 func TestOpenModeRejectsSecurityAndBadValues(t *testing.T) {
 	for variables, want := range map[string]string{
-		"KAFKA_LISTENERS=PLAINTEXT://:9092,SSL://:9093":                                       productionGuide,
-		"KAFKA_ADVERTISED_LISTENERS=sasl_ssl://k:9092":                                        productionGuide,
-		"KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:SASL_SSL":                         productionGuide,
-		"KAFKA_LISTENERS=PLAINTEXT://:9092,SSL://:9093 KAFKA_CONTROLLER_LISTENER_NAMES=SSL":   productionGuide,
-		"KAFKA_CFG_AUTHORIZER_CLASS_NAME=StandardAuthorizer":                                  productionGuide,
+		"KAFKA_LISTENERS=PLAINTEXT://:9092,SSL://:9093":                                       kafkaimage.ProductionGuide,
+		"KAFKA_ADVERTISED_LISTENERS=sasl_ssl://k:9092":                                        kafkaimage.ProductionGuide,
+		"KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:SASL_SSL":                         kafkaimage.ProductionGuide,
+		"KAFKA_LISTENERS=PLAINTEXT://:9092,SSL://:9093 KAFKA_CONTROLLER_LISTENER_NAMES=SSL":   kafkaimage.ProductionGuide,
+		"KAFKA_CFG_AUTHORIZER_CLASS_NAME=StandardAuthorizer":                                  kafkaimage.ProductionGuide,
 		"KAFKA_LISTENERS=SSL://:9092 KAFKA_CFG_LISTENERS=PLAINTEXT://:9092":                   "different values",
 		"KAFKA_LISTENERS=PLAINTEXT://:9092 KAFKA_ADVERTISED_LISTENERS=OTHER://localhost:9093": "lacks",
 		"KAFKA_LISTENERS=SECURE://:9092":                                                      "has no protocol",
@@ -165,12 +166,12 @@ func TestOpenModeIgnoresVariablesOfClientsAndLinks(t *testing.T) {
 
 func TestOpenModeRejectsMountedServerProperties(t *testing.T) {
 	_, err := Load(Sources{Environ: []string{imageEnv + "=" + t.TempDir()}, ReadFile: func(path string) ([]byte, error) {
-		if path == kafkaConfigFiles[0] {
+		if path == kafkaimage.ConfigFiles[0] {
 			return nil, nil
 		}
 		return noFile(path)
 	}})
-	if err == nil || !strings.Contains(err.Error(), kafkaConfigFiles[0]) {
+	if err == nil || !strings.Contains(err.Error(), kafkaimage.ConfigFiles[0]) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -209,11 +210,11 @@ func TestConfiguredImageIsNotOpen(t *testing.T) {
 func FuzzKafkaListenerVariables(f *testing.F) {
 	f.Add("A://:1,C://h:2", "A://h:1", "A:PLAINTEXT,C:SSL")
 	f.Fuzz(func(t *testing.T, listeners, advertised, protocols string) {
-		o, err := newOpenDefaults([]string{
+		o, err := kafkaimage.Read([]string{
 			"KAFKA_LISTENERS=" + listeners, "KAFKA_ADVERTISED_LISTENERS=" + advertised,
 			"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=" + protocols,
 		}, os.ReadFile)
-		if err == nil && o.settings["kafka.advertised_listeners"].text == "" {
+		if err == nil && o.Settings["kafka.advertised_listeners"].Text == "" {
 			t.Error("accepted without a listener")
 		}
 	})
@@ -224,7 +225,7 @@ func TestKafkaEquivalentsAreDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for config, setting := range kafkaEquivalents {
+	for config, setting := range kafkaimage.Equivalents {
 		if row := "| `" + config + "` | `" + setting + "`"; !strings.Contains(string(page), row) {
 			t.Errorf("the page lacks the row %s |", row)
 		}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/internal/textfile"
+	"github.com/felixlog/felix/server/internal/config/syntax"
 )
 
 // flagVariable returns the environment variable that matches a flag, such as FELIX_DATA_DIR for data-dir.
@@ -38,14 +39,14 @@ func readEnvironment(src Sources, table []setting) (map[string]string, error) {
 			env[k] = v
 		}
 	}
-	errs := errorList{checkSynonyms(env, FileEnv, legacyFileEnv)}
+	errs := syntax.ErrorList{checkSynonyms(env, FileEnv, legacyFileEnv)}
 	for _, s := range table {
 		if name := s.fileVariable(); s.Secret && env[name] != "" {
 			text, err := textfile.ReadWith(src.ReadFile, env[name])
 			if env[name] = strings.TrimRight(string(text), "\r\n"); err != nil {
-				errs.addf("%s: %w", name, err)
+				errs.Addf("%s: %w", name, err)
 			} else if env[name] == "" { // treating it as unset could turn development mode on
-				errs.addf("%s names an empty file", name)
+				errs.Addf("%s names an empty file", name)
 			}
 		}
 		errs = append(errs, checkSynonyms(env, s.variables()...))

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/server/internal/config/syntax"
 )
 
 // KafkaListener is the resolved configuration of one Kafka listener.
@@ -40,11 +41,12 @@ func (k *KafkaConfig) UsesTLS() bool {
 
 func (k *KafkaConfig) namedListeners() (out []KafkaListener) {
 	for _, v := range k.NamedListen {
-		l, ok := securityProtocols[cmp.Or(k.NamedSecurity.get(v.name), v.name)]
+		p, ok := syntax.SecurityProtocols[cmp.Or(k.NamedSecurity.Get(v.Name), v.Name)]
 		if !ok {
-			l = securityProtocols["SASL_SSL"]
+			p = syntax.SecurityProtocols["SASL_SSL"]
 		}
-		l.Name, l.Listen, l.Advertise = v.name, v.value, k.NamedAdvertise.get(v.name)
+		l := KafkaListener{TLS: p.TLS, SASL: p.SASL, Certificates: p.Certificates, Anonymous: p.Anonymous}
+		l.Name, l.Listen, l.Advertise = v.Name, v.Value, k.NamedAdvertise.Get(v.Name)
 		out = append(out, l)
 	}
 	return out

@@ -11,6 +11,9 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/felixlog/felix/server/internal/config/kafkaimage"
+	"github.com/felixlog/felix/server/internal/config/syntax"
 )
 
 const (
@@ -92,19 +95,19 @@ func Load(src Sources) (*Loaded, error) {
 	l.Config.Development = l.DevModeDisabledBy == ""
 	// development_dir overrides access settings, so with it development mode does not show that there are none.
 	l.Config.Open = env[imageEnv] != "" && path == "" && l.Config.Development && !sharesDevDir(table, src, env, values)
-	var open openDefaults
+	var open kafkaimage.Defaults
 	if l.Config.Open {
 		if err := checkOpenIntended(src, env, table); err != nil {
 			return nil, err
 		}
-		if open, err = newOpenDefaults(src.Environ, src.ReadFile); err != nil {
+		if open, err = kafkaimage.Read(src.Environ, src.ReadFile); err != nil {
 			return nil, err
 		}
 	}
 	err = l.bind(table, func(s setting) (string, string) {
 		text, origin := s.resolve(src, env, values, path, l.Config.Development)
-		if v, ok := open.settings[s.Key]; ok && (origin == "default" || origin == "development mode") {
-			return open.limit(s, v), v.origin
+		if v, ok := open.Settings[s.Key]; ok && (origin == "default" || origin == "development mode") {
+			return limitOpenDefault(&open, s, v), v.Origin
 		}
 		return text, origin
 	})
@@ -113,11 +116,11 @@ func Load(src Sources) (*Loaded, error) {
 	}
 	l.deriveDefaults()
 	l.Warnings = append(l.warnings(), unknownVariableWarnings(env, table)...)
-	l.Warnings = append(l.Warnings, remoteStorageWarnings(src.Environ)...)
+	l.Warnings = append(l.Warnings, kafkaimage.RemoteStorageWarnings(src.Environ)...)
 	l.fitMemoryBudget()
 	if !l.Config.Open {
-		l.Warnings = append(l.Warnings, unusedListenerWarnings(src.Environ)...)
-	} else if err := open.apply(l); err != nil {
+		l.Warnings = append(l.Warnings, kafkaimage.UnusedListenerWarnings(src.Environ)...)
+	} else if err := l.applyOpenDefaults(&open); err != nil {
 		return nil, err
 	}
 	if env[imageEnv] != "" {
@@ -197,7 +200,7 @@ func (l *Loaded) deriveDefaults() {
 		l.Config.HTTPListen = "" // likewise
 	}
 	for _, named := range l.Config.Kafka.NamedListen {
-		if !l.isExplicit("kafka.listen") && portOf(named.value) == portOf(l.Config.Kafka.Listen) {
+		if !l.isExplicit("kafka.listen") && syntax.PortOf(named.Value) == syntax.PortOf(l.Config.Kafka.Listen) {
 			l.Config.Kafka.Listen = "" // the named listener replaces that of development mode
 		}
 	}
@@ -244,7 +247,7 @@ func devModeDisabledBy(table []setting, src Sources, env, file map[string]string
 			return strings.HasPrefix(name, prefix)
 		})
 		known := slices.ContainsFunc(table, func(s setting) bool { return slices.Contains(s.variables(), name) })
-		foreign := isClientVariable(name) || isLinkVariable(name, env)
+		foreign := isClientVariable(name) || syntax.IsLinkVariable(name, env)
 		if controlsAccess && !known && !foreign && env[name] != "" {
 			return "environment " + name
 		}

@@ -1,6 +1,9 @@
 package config
 
-import "github.com/felixlog/felix/metadata"
+import (
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/server/internal/config/syntax"
+)
 
 // The default identity of the first administrator.
 const (
@@ -45,12 +48,12 @@ func adminSettings() []setting {
 }
 
 func (c *Config) validateAdmin() []error {
-	errs := errorList{metadata.ValidateName("tenant", c.Admin.Tenant)}
+	errs := syntax.ErrorList{metadata.ValidateName("tenant", c.Admin.Tenant)}
 	if c.Admin.Reset && c.Admin.SecretFile == "" {
-		errs.addf("--reset-admin requires admin.secret_file")
+		errs.Addf("--reset-admin requires admin.secret_file")
 	}
 	if c.Admin.SecretFile != "" && !c.HasRole(RoleController) {
-		errs.addf("admin.secret_file requires the controller role")
+		errs.Addf("admin.secret_file requires the controller role")
 	}
 	return errs
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/auth/idp"
+	"github.com/felixlog/felix/server/internal/config/syntax"
 )
 
 // APIConfig configures the control-plane API and the bootstrap listener. The API's address and certificate are in
@@ -112,38 +113,38 @@ const minBootstrapTokenLength = 16
 
 // validate rejects incomplete or insecure bootstrap settings.
 func (c *APIConfig) validate(allowInsecure bool) []error {
-	var errs errorList
+	var errs syntax.ErrorList
 	if c.BootstrapToken == "" && c.BootstrapPrevious != "" {
-		errs.addf("FELIX_BOOTSTRAP_TOKEN_PREVIOUS requires FELIX_BOOTSTRAP_TOKEN")
+		errs.Addf("FELIX_BOOTSTRAP_TOKEN_PREVIOUS requires FELIX_BOOTSTRAP_TOKEN")
 	}
 	checkLength := func(name, token string) {
 		if token != "" && len(token) < minBootstrapTokenLength {
-			errs.addf("%s is too short: use at least %d characters, for example from `openssl rand -hex 16`",
+			errs.Addf("%s is too short: use at least %d characters, for example from `openssl rand -hex 16`",
 				name, minBootstrapTokenLength)
 		}
 	}
 	checkLength("FELIX_BOOTSTRAP_TOKEN", c.BootstrapToken)
 	checkLength("FELIX_BOOTSTRAP_TOKEN_PREVIOUS", c.BootstrapPrevious)
 	if c.Bootstrap && c.BootstrapToken == "" {
-		errs.addf("FELIX_BOOTSTRAP_ENABLED requires FELIX_BOOTSTRAP_TOKEN")
+		errs.Addf("FELIX_BOOTSTRAP_ENABLED requires FELIX_BOOTSTRAP_TOKEN")
 	}
 	if tls := []string{c.BootstrapCertFile, c.BootstrapKeyFile, c.BootstrapClientCAFile}; slices.Contains(tls, "") &&
 		strings.Join(tls, "") != "" {
-		errs.addf("set all three or none of FELIX_BOOTSTRAP_TLS_CERT, FELIX_BOOTSTRAP_TLS_KEY and " +
+		errs.Addf("set all three or none of FELIX_BOOTSTRAP_TLS_CERT, FELIX_BOOTSTRAP_TLS_KEY and " +
 			"FELIX_BOOTSTRAP_TLS_CLIENT_CA")
 	}
 	if c.Bootstrap && !allowInsecure && !IsLoopback(c.BootstrapListen) && c.BootstrapCertFile == "" {
-		errs.addf("FELIX_BOOTSTRAP_BIND_ADDR %s is reachable from other machines and sends the bootstrap token in "+
+		errs.Addf("FELIX_BOOTSTRAP_BIND_ADDR %s is reachable from other machines and sends the bootstrap token in "+
 			"clear text: "+
 			"bind 127.0.0.1, set FELIX_BOOTSTRAP_TLS_CERT, or pass --allow-insecure", c.BootstrapListen)
 	}
 	if c.DevTokens && (!c.Bootstrap || !IsLoopback(c.BootstrapListen)) {
-		errs.addf("FELIX_BOOTSTRAP_DEV_TOKENS requires FELIX_BOOTSTRAP_ENABLED=true and a loopback " +
+		errs.Addf("FELIX_BOOTSTRAP_DEV_TOKENS requires FELIX_BOOTSTRAP_ENABLED=true and a loopback " +
 			"FELIX_BOOTSTRAP_BIND_ADDR")
 	}
 	for _, name := range idp.SplitAlgorithms(c.OIDCAlgorithms) {
 		if !slices.Contains(idp.Algorithms, name) {
-			errs.addf("oidc_allowed_algorithms: %q is not one of %s", name, strings.Join(idp.Algorithms, ", "))
+			errs.Addf("oidc_allowed_algorithms: %q is not one of %s", name, strings.Join(idp.Algorithms, ", "))
 		}
 	}
 	return errs

@@ -3,6 +3,8 @@ package config
 import (
 	"net/url"
 	"strings"
+
+	"github.com/felixlog/felix/server/internal/config/syntax"
 )
 
 // ConsoleConfig configures the web console.
@@ -50,17 +52,17 @@ func consoleSettings() []setting {
 }
 
 func (c *ConsoleConfig) validate() []error {
-	var errs errorList
+	var errs syntax.ErrorList
 	if u, err := url.Parse(c.URL); c.URL != "" &&
 		(err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.Trim(u.Path, "/") != "") {
-		errs.addf("console.url must be an http or https URL without a path, such as https://felix.example.com")
+		errs.Addf("console.url must be an http or https URL without a path, such as https://felix.example.com")
 	}
 	if (c.OIDCIssuer == "") != (c.OIDCClientID == "") || c.OIDCIssuer == "" && c.OIDCClientSecret != "" {
-		errs.addf("sign-in through a provider requires both console.oidc_issuer and console.oidc_client_id")
+		errs.Addf("sign-in through a provider requires both console.oidc_issuer and console.oidc_client_id")
 	}
 	if u, err := url.Parse(c.OIDCIssuer); c.OIDCIssuer != "" &&
 		(err != nil || u.Scheme != "https" && (u.Scheme != "http" || !IsLoopback(u.Hostname()+":0"))) {
-		errs.addf("console.oidc_issuer must be an https URL, unless it is on loopback")
+		errs.Addf("console.oidc_issuer must be an https URL, unless it is on loopback")
 	}
 	return errs
 }

@@ -1,5 +1,7 @@
 package config
 
+import "github.com/felixlog/felix/server/internal/config/syntax"
+
 func httpSettings() []setting {
 	const rules = " It uses TLS and allows anonymous clients exactly if the first Kafka listener does. Empty " +
 		"disables it; port 0 picks a free port."
@@ -26,13 +28,13 @@ func (c *Config) HTTPSecurity() KafkaListener {
 	return KafkaListener{TLS: c.Kafka.TLS, Anonymous: c.Development}
 }
 
-func (c *Config) validateHTTPListeners() (errs errorList) {
+func (c *Config) validateHTTPListeners() (errs syntax.ErrorList) {
 	if l := c.HTTPSecurity(); c.AllowInsecure || c.Open || l.TLS && !l.Anonymous {
 		return nil
 	}
 	for _, l := range [][2]string{{"schema_registry.listen", c.SchemaRegistryListen}, {"http.listen", c.HTTPListen}} {
 		if key, addr := l[0], l[1]; addr != "" && !IsLoopback(addr) {
-			errs.addf("%s %s is reachable from other machines, and like the first Kafka listener it lacks "+
+			errs.Addf("%s %s is reachable from other machines, and like the first Kafka listener it lacks "+
 				"TLS or authentication: bind 127.0.0.1, or pass --allow-insecure", key, addr)
 		}
 	}

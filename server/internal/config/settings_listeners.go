@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/server/internal/config/syntax"
 )
 
 func listenerSettings() []setting {
@@ -19,14 +19,14 @@ func listenerSettings() []setting {
 			Key: "kafka.listeners", Env: "FELIX_KAFKA_LISTENERS", Kind: "list", DisablesDevMode: true,
 			Doc: "Named Kafka listeners, such as `INTERNAL://:9093,EXTERNAL://:9094`, in addition to or instead of " +
 				"`kafka.listen`. Use the same names on every broker.",
-			bind: func(c *Config) binding { return bindPerListener(&c.Kafka.NamedListen, "://", checkAddr) },
+			bind: func(c *Config) binding { return bindPerListener(&c.Kafka.NamedListen, "://", syntax.CheckAddr) },
 		},
 		{
 			Key: "kafka.advertised_listeners", Env: "FELIX_KAFKA_ADVERTISED_LISTENERS", Kind: "list",
 			DisablesDevMode: true,
 			Doc: "Address that clients use for each of `kafka.listeners`, such as `INTERNAL://felix-1:9093`. " +
 				"Required for a listener that binds a wildcard address.",
-			bind: func(c *Config) binding { return bindPerListener(&c.Kafka.NamedAdvertise, "://", checkAddr) },
+			bind: func(c *Config) binding { return bindPerListener(&c.Kafka.NamedAdvertise, "://", syntax.CheckAddr) },
 		},
 		{
 			Key: "kafka.listener_security_protocol_map", Env: "FELIX_KAFKA_LISTENER_SECURITY_PROTOCOL_MAP",
@@ -34,7 +34,7 @@ func listenerSettings() []setting {
 			Doc: "Security of each of `kafka.listeners`, such as `INTERNAL:SSL`. The protocols are `SASL_SSL` (the " +
 				"default), `SSL` (client certificates), `SASL_PLAINTEXT` and `PLAINTEXT` (anonymous). A listener " +
 				"named after a protocol uses that protocol.",
-			bind: func(c *Config) binding { return bindPerListener(&c.Kafka.NamedSecurity, ":", checkProtocol) },
+			bind: func(c *Config) binding { return bindPerListener(&c.Kafka.NamedSecurity, ":", syntax.CheckProtocol) },
 		},
 		{
 			Key: "kafka.client_ca", Env: "FELIX_KAFKA_CLIENT_CA", Kind: "path", DisablesDevMode: true,
@@ -64,83 +64,41 @@ func listenerSettings() []setting {
 	}
 }
 
-// PerListener is a setting with one value for each named listener.
-type PerListener []listenerValue
-
-type listenerValue struct{ name, value string }
-
-func (p PerListener) get(name string) string {
-	for _, v := range p {
-		if v.name == name {
-			return v.value
-		}
-	}
-	return ""
-}
-
 // bindPerListener binds a comma-separated list of name, separator and value. As in Kafka, names ignore case.
-func bindPerListener(p *PerListener, separator string, check func(string) error) binding {
+func bindPerListener(p *syntax.PerListener, separator string, check func(string) error) binding {
 	return binding{
-		set: func(s string) error {
-			*p = nil
-			for entry := range strings.FieldsFuncSeq(s, func(r rune) bool { return r == ',' }) {
-				name, value, ok := strings.Cut(strings.TrimSpace(entry), separator)
-				switch name = strings.ToUpper(name); {
-				case !ok || name == "" || !ids.ValidNameChars(name):
-					return fmt.Errorf("%q must start with a listener name and %q", entry, separator)
-				case p.get(name) != "":
-					return fmt.Errorf("listener %s appears twice", name)
-				}
-				if err := check(value); err != nil {
-					return err
-				}
-				*p = append(*p, listenerValue{name, value})
-			}
-			return nil
+		set: func(s string) (err error) {
+			*p, err = syntax.ParsePerListener(s, separator, check)
+			return err
 		},
 		get: func() string {
 			var entries []string
 			for _, v := range *p {
-				entries = append(entries, v.name+separator+v.value)
+				entries = append(entries, v.Name+separator+v.Value)
 			}
 			return strings.Join(entries, ",")
 		},
 	}
 }
 
-// securityProtocols maps Kafka's security protocols to listener settings.
-var securityProtocols = map[string]KafkaListener{
-	"SASL_SSL":       {TLS: true, SASL: true},
-	"SSL":            {TLS: true, Certificates: true},
-	"SASL_PLAINTEXT": {SASL: true},
-	"PLAINTEXT":      {Anonymous: true},
-}
-
-func checkProtocol(s string) error {
-	if _, ok := securityProtocols[s]; !ok {
-		return fmt.Errorf("%q is not one of SASL_SSL, SSL, SASL_PLAINTEXT, PLAINTEXT", s)
-	}
-	return nil
-}
-
 func (c *Config) validateNamedListeners() []error {
 	k := &c.Kafka
-	errs := errorList{metadata.ValidateName("tenant", k.DefaultTenant)}
+	errs := syntax.ErrorList{metadata.ValidateName("tenant", k.DefaultTenant)}
 	for _, v := range slices.Concat(k.NamedAdvertise, k.NamedSecurity) {
-		if k.NamedListen.get(v.name) == "" {
-			errs.addf("listener %s has an advertised address or a security protocol, but is not in kafka.listeners", v.name)
+		if k.NamedListen.Get(v.Name) == "" {
+			errs.Addf("listener %s has an advertised address or a security protocol, but is not in kafka.listeners", v.Name)
 		}
 	}
 	named := k.namedListeners()
 	for _, l := range named {
 		if problem := c.listenerProblem(l); problem != "" {
-			errs.addf("kafka.listeners: %s %s", l.Name, problem)
+			errs.Addf("kafka.listeners: %s %s", l.Name, problem)
 		}
 	}
 	checksBrokers := c.Cluster.Enabled() && c.HasRole(RoleController) // which forward their clients' certificates
 	hasSSL := slices.ContainsFunc(named, func(l KafkaListener) bool { return l.Certificates })
 	if k.ClientCAFile != "" && !checksBrokers && !hasSSL {
-		errs.addf("kafka.client_ca has no effect without an SSL listener in kafka.listeners")
+		errs.Addf("kafka.client_ca has no effect without an SSL listener in kafka.listeners")
 	}
 	return errs
 }
@@ -154,9 +112,9 @@ func (c *Config) listenerProblem(l KafkaListener) string {
 		return "requires the broker role"
 	case l.Name == metadata.DefaultListener && c.Kafka.Listen != "":
 		return "is already the name of kafka.listen"
-	case host == "" || ip.IsUnspecified() || l.Advertise != "" && portOf(l.Advertise) == "":
+	case host == "" || ip.IsUnspecified() || l.Advertise != "" && syntax.PortOf(l.Advertise) == "":
 		return "needs an address that clients can reach in kafka.advertised_listeners"
-	case portOf(l.Listen) != "" && portOf(l.Listen) == portOf(c.Cluster.Listen):
+	case syntax.PortOf(l.Listen) != "" && syntax.PortOf(l.Listen) == syntax.PortOf(c.Cluster.Listen):
 		return "is on the port of peer_bind: use different ports"
 	case l.Anonymous && c.Kafka.AnonymousTenant == "":
 		return "uses PLAINTEXT, which has no authentication: set FELIX_KAFKA_ANONYMOUS_TENANT, or use SASL_SSL"

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/controller/pgstore"
+	"github.com/felixlog/felix/server/internal/config/syntax"
 )
 
 // BackendPostgres is the value of PostgresConfig.Backend that selects Postgres.
@@ -67,20 +68,20 @@ func postgresSettings() []setting {
 }
 
 func (c *Config) validatePostgres() []error {
-	var errs errorList
+	var errs syntax.ErrorList
 	switch p := &c.Postgres; {
 	case !p.Enabled():
 		if p.Backend == BackendPostgres && c.HasRole(RoleController) {
-			errs.addf("metadata_store is postgres: set %s or %s", postgresURLFileKey, postgresURLEnv)
+			errs.Addf("metadata_store is postgres: set %s or %s", postgresURLFileKey, postgresURLEnv)
 		}
 	case p.Backend == "raft":
-		errs.addf("metadata_store is raft, but a Postgres URL is set")
+		errs.Addf("metadata_store is raft, but a Postgres URL is set")
 	case !c.HasRole(RoleController):
-		errs.addf("the Postgres URL requires the controller role: brokers get the metadata from the controllers")
+		errs.Addf("the Postgres URL requires the controller role: brokers get the metadata from the controllers")
 	case !c.Cluster.Enabled():
-		errs.addf("the Postgres URL requires a cluster: set controllers, which may list only this node")
+		errs.Addf("the Postgres URL requires a cluster: set controllers, which may list only this node")
 	case 3*p.LeaderTimeout > c.Cluster.ExpiryTimeout:
-		errs.addf("postgres.leader_timeout_ms must be at most a third of node_expiry_timeout_ms")
+		errs.Addf("postgres.leader_timeout_ms must be at most a third of node_expiry_timeout_ms")
 	}
 	return errs
 }

@@ -2,10 +2,10 @@ package config
 
 import (
 	"fmt"
-	"path"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/felixlog/felix/server/internal/config/syntax"
 )
 
 // unknownVariableWarnings returns a warning, with suggested names, for each FELIX_ variable that is not a setting.
@@ -16,7 +16,7 @@ func unknownVariableWarnings(env map[string]string, table []setting) []string {
 	}
 	var out []string
 	for name := range env {
-		if slices.Contains(known, name) || isClientVariable(name) || isLinkVariable(name, env) {
+		if slices.Contains(known, name) || isClientVariable(name) || syntax.IsLinkVariable(name, env) {
 			continue
 		}
 		w := fmt.Sprintf("%s is not a setting of this release and has no effect", name)
@@ -50,24 +50,6 @@ func isClientVariable(name string) bool {
 	}, name)
 }
 
-// linkAddress matches the names under which Kubernetes and Docker links publish the address of another container.
-var linkAddress = regexp.MustCompile(`_(SERVICE_(HOST|PORT(_\w+)?)|PORT_\d+_(TCP|UDP|SCTP)(_\w+)?)$`)
-
-// isLinkVariable reports whether Kubernetes or Docker added name for a service or link whose name begins with "felix".
-func isLinkVariable(name string, env map[string]string) bool {
-	// A user could mean the remaining names as settings, so their values must have the generated form too.
-	isLinkName := func(name string) bool {
-		alias := strings.ToUpper(strings.ReplaceAll(path.Base(env[name]), "-", "_")) // of /CONTAINER/ALIAS
-		return strings.HasPrefix(env[name], "/") && name == alias+"_NAME"
-	}
-	if alias, _, ok := strings.Cut(name, "_ENV_"); ok && isLinkName(alias+"_NAME") {
-		return true
-	}
-	protocol, _, _ := strings.Cut(env[name], "://")
-	isLinkPort := strings.HasSuffix(name, "_PORT") && slices.Contains([]string{"tcp", "udp", "sctp"}, protocol)
-	return isLinkPort || isLinkName(name) || linkAddress.MatchString(name)
-}
-
 // maxSuggestions limits the names in a "did you mean" hint.
 const maxSuggestions = 3
 
@@ -87,10 +69,10 @@ func suggest(name string, known []string, separators string) []string {
 		}
 	}
 	if len(out) == 0 {
-		out = closestByEditDistance(name, known)
+		out = syntax.Closest(name, known)
 	}
 	slices.SortFunc(out, func(a, b string) int {
-		return editDistance(name, a) - editDistance(name, b)
+		return syntax.EditDistance(name, a) - syntax.EditDistance(name, b)
 	})
 	return out[:min(len(out), maxSuggestions)]
 }
@@ -111,39 +93,4 @@ func isSubsequence(short, long []string) bool {
 		}
 	}
 	return i == len(short)
-}
-
-func closestByEditDistance(name string, known []string) []string {
-	best := max(len(name)/4, 1)
-	var out []string
-	for _, k := range known {
-		switch d := editDistance(name, k); {
-		case d < best:
-			best, out = d, []string{k}
-		case d == best:
-			out = append(out, k)
-		}
-	}
-	return out
-}
-
-// editDistance returns the Levenshtein distance between a and b.
-func editDistance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := 1; i <= len(a); i++ {
-		diagonal := row[0]
-		row[0] = i
-		for j := 1; j <= len(b); j++ {
-			substitution := diagonal
-			if a[i-1] != b[j-1] {
-				substitution++
-			}
-			diagonal = row[j]
-			row[j] = min(row[j]+1, row[j-1]+1, substitution)
-		}
-	}
-	return row[len(b)]
 }

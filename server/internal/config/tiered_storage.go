@@ -3,9 +3,7 @@ package config
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/felixlog/felix/internal/objectstore"
@@ -56,26 +54,4 @@ func isWithin(path, dir string) bool {
 	dir, dirErr := filepath.Abs(dir)
 	rel, relErr := filepath.Rel(dir, path)
 	return errors.Join(pathErr, dirErr, relErr) == nil && filepath.IsLocal(rel)
-}
-
-// isRemoteStorageConfig reports whether key is a broker config of Kafka's tiered storage or its plugins (KIP-405).
-func isRemoteStorageConfig(key string) bool {
-	return strings.HasPrefix(key, "remote.log.") || strings.HasPrefix(key, "rsm.config.") ||
-		strings.HasPrefix(key, "rlmm.config.")
-}
-
-// remoteStorageWarnings returns one warning if Kafka's variables for tiered storage are set.
-func remoteStorageWarnings(environ []string) []string {
-	vars, _ := readKafkaVariables(environ) // none of these is used, so a conflict does not matter
-	var names []string
-	for _, key := range slices.Sorted(maps.Keys(vars)) {
-		if isRemoteStorageConfig(key) {
-			names = append(names, vars[key].name)
-		}
-	}
-	if names == nil {
-		return nil
-	}
-	return []string{"ignoring " + strings.Join(names, ", ") + ": configure tiered storage with tiered_storage.url " +
-		"(FELIX_TIERED_STORAGE_URL)"}
 }

@@ -8,35 +8,36 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/server/internal/config/syntax"
 )
 
 // validate checks for invalid combinations of settings and reports all of them in one error.
 func (l *Loaded) validate() error {
 	c := &l.Config
-	var errs errorList
+	var errs syntax.ErrorList
 	if c.NodeID == "" || strings.ContainsAny(c.NodeID, " /\\\x00") {
-		errs.addf("node_id %q must be a name without spaces and slashes", c.NodeID)
+		errs.Addf("node_id %q must be a name without spaces and slashes", c.NodeID)
 	}
 	errs = append(errs, l.validateCluster()...)
 	errs = append(errs, c.validatePostgres()...)
 	if c.DataDir == "" {
-		errs.addf("data_dir must not be empty: set --data-dir")
+		errs.Addf("data_dir must not be empty: set --data-dir")
 	}
 	errs = append(errs, c.Native.validate(), c.TieredStorage.validate(c.DataDir))
 	if _, err := parseLevels(c.LogLevels); err != nil {
-		errs.addf("log: %w", err)
+		errs.Addf("log: %w", err)
 	}
 	if c.Kafka.MaxRequestBytes > c.MemoryBudgetBytes {
-		errs.addf("kafka.max_request_bytes (%d) is larger than memory_budget_bytes (%d): such a request could "+
+		errs.Addf("kafka.max_request_bytes (%d) is larger than memory_budget_bytes (%d): such a request could "+
 			"never be admitted",
 			c.Kafka.MaxRequestBytes, c.MemoryBudgetBytes)
 	}
 	if c.MaxBatchDecodedBytes > c.MemoryBudgetBytes {
-		errs.addf("max_batch_decoded_bytes (%d) is larger than memory_budget_bytes (%d)", c.MaxBatchDecodedBytes,
+		errs.Addf("max_batch_decoded_bytes (%d) is larger than memory_budget_bytes (%d)", c.MaxBatchDecodedBytes,
 			c.MemoryBudgetBytes)
 	}
 	if (c.TLS.CertFile == "") != (c.TLS.KeyFile == "") {
-		errs.addf("tls.cert and tls.key must be set together")
+		errs.Addf("tls.cert and tls.key must be set together")
 	}
 	errs = append(errs, l.validateTLS()...)
 	errs = append(errs, c.API.validate(c.AllowInsecure)...)
@@ -55,28 +56,28 @@ func (l *Loaded) validate() error {
 // validateTLS checks the certificate settings and rejects a plain HTTP API on a non-loopback address.
 func (l *Loaded) validateTLS() []error {
 	c := &l.Config
-	var errs errorList
+	var errs syntax.ErrorList
 	if c.TLS.ClientCAFile != "" && !c.Kafka.TLS && !c.Kafka.UsesTLS() && c.NativeListen == "" {
-		errs.addf("tls.client_ca has no effect without TLS on the Kafka listener (FELIX_KAFKA_TLS=true) or a " +
+		errs.Addf("tls.client_ca has no effect without TLS on the Kafka listener (FELIX_KAFKA_TLS=true) or a " +
 			"native listener")
 	}
 	if c.TLS.ClientCAFile != "" && c.TLS.CertFile == "" {
-		errs.addf("tls.client_ca requires tls.cert")
+		errs.Addf("tls.client_ca requires tls.cert")
 	}
 	if c.TLS.BindSubject && c.TLS.ClientCAFile == "" {
-		errs.addf("tls.client_cert_bind_subject needs tls.client_ca")
+		errs.Addf("tls.client_cert_bind_subject needs tls.client_ca")
 	}
 	if c.TLS.ExportFile != "" && c.TLS.CertFile != "" {
-		errs.addf("tls.cert_export applies only to a generated certificate and cannot be combined with tls.cert")
+		errs.Addf("tls.cert_export applies only to a generated certificate and cannot be combined with tls.cert")
 	}
 	if c.NativeListen != "" && c.TLS.RequireCert && c.TLS.CertFile == "" {
-		errs.addf("tls.require_cert is set and there is no tls.cert for the native listener")
+		errs.Addf("tls.require_cert is set and there is no tls.cert for the native listener")
 	}
 	if (c.TLS.APICertFile == "") != (c.TLS.APIKeyFile == "") {
-		errs.addf("api_tls_cert and api_tls_key must be set together")
+		errs.Addf("api_tls_cert and api_tls_key must be set together")
 	}
 	if c.APIListen != "" && c.TLS.APICertFile == "" && !c.AllowInsecure && !c.Open && !IsLoopback(c.APIListen) {
-		errs.addf("api_bind %s is reachable from other machines and sends tokens in clear text without api_tls_cert: "+
+		errs.Addf("api_bind %s is reachable from other machines and sends tokens in clear text without api_tls_cert: "+
 			"set it, bind 127.0.0.1, or pass --allow-insecure", c.APIListen)
 	}
 	return errs
@@ -84,38 +85,38 @@ func (l *Loaded) validateTLS() []error {
 
 func (l *Loaded) validateKafka() []error {
 	k := &l.Config.Kafka
-	var errs errorList
+	var errs syntax.ErrorList
 	if k.TLS && l.Config.TLS.RequireCert && l.Config.TLS.CertFile == "" {
-		errs.addf("tls.require_cert is set and there is no tls.cert for the Kafka listener")
+		errs.Addf("tls.require_cert is set and there is no tls.cert for the Kafka listener")
 	}
 	// With the API or the bootstrap listener, clients can authenticate with tokens. Startup warns if no tenant can
 	// issue one yet.
 	if k.AnonymousTenant == "" && len(k.PlainUsers) == 0 && l.Config.APIListen == "" && !l.Config.API.Bootstrap {
-		errs.addf("the Kafka listener has no authentication method: set FELIX_KAFKA_SASL_PLAIN_USERS "+
+		errs.Addf("the Kafka listener has no authentication method: set FELIX_KAFKA_SASL_PLAIN_USERS "+
 			"(tenant:password), or FELIX_BOOTSTRAP_ENABLED for tokens, or for development "+
 			"FELIX_KAFKA_ANONYMOUS_TENANT=default and FELIX_KAFKA_TLS=false on a loopback address%s", l.devModeHint())
 	}
 	if !l.Config.AllowInsecure && !IsLoopback(k.Listen) {
 		if k.Listeners()[0].Anonymous {
-			errs.addf("kafka.listen %s is reachable from other machines and FELIX_KAFKA_ANONYMOUS_TENANT allows "+
+			errs.Addf("kafka.listen %s is reachable from other machines and FELIX_KAFKA_ANONYMOUS_TENANT allows "+
 				"anonymous access: "+
 				"bind 127.0.0.1, or pass --allow-insecure", k.Listen)
 		}
 		if !k.TLS {
-			errs.addf("kafka.listen %s is reachable from other machines and FELIX_KAFKA_TLS=false sends passwords "+
+			errs.Addf("kafka.listen %s is reachable from other machines and FELIX_KAFKA_TLS=false sends passwords "+
 				"and records in clear text: "+
 				"bind 127.0.0.1, or pass --allow-insecure", k.Listen)
 		}
 	}
 	errs = append(errs, validateAdvertise(k))
 	if g := &l.Config.Groups; g.MaxSessionTimeout < g.MinSessionTimeout {
-		errs.addf("kafka.group_max_session_timeout_ms (%d) is below kafka.group_min_session_timeout_ms (%d): no "+
+		errs.Addf("kafka.group_max_session_timeout_ms (%d) is below kafka.group_min_session_timeout_ms (%d): no "+
 			"member could join",
 			g.MaxSessionTimeout.Milliseconds(), g.MinSessionTimeout.Milliseconds())
 	}
 	both := l.isExplicit("kafka.max_connections") && l.isExplicit("kafka.max_connections_per_ip")
 	if both && k.MaxConnections > 0 && k.MaxConnectionsPerIP > k.MaxConnections {
-		errs.addf("kafka.max_connections_per_ip (%d) is larger than kafka.max_connections (%d): it would never apply",
+		errs.Addf("kafka.max_connections_per_ip (%d) is larger than kafka.max_connections (%d): it would never apply",
 			k.MaxConnectionsPerIP, k.MaxConnections)
 	}
 	return errs
@@ -233,7 +234,7 @@ func (l *Loaded) warnings() []string {
 // validatePorts rejects a client listener that uses the same port as the peer listener.
 func (l *Loaded) validatePorts() []error {
 	c := &l.Config
-	peer := portOf(c.Cluster.Listen)
+	peer := syntax.PortOf(c.Cluster.Listen)
 	if peer == "" {
 		return nil
 	}
@@ -245,23 +246,9 @@ func (l *Loaded) validatePorts() []error {
 		{"schema_registry.listen", c.SchemaRegistryListen},
 		{"http.listen", c.HTTPListen},
 	} {
-		if portOf(client.addr) == peer {
+		if syntax.PortOf(client.addr) == peer {
 			errs = append(errs, fmt.Errorf("peer_bind and %s are both on port %s: use different ports", client.name, peer))
 		}
 	}
 	return errs
 }
-
-// portOf returns the port of a listen address, or "" if it is missing or 0.
-func portOf(addr string) string {
-	_, port, err := net.SplitHostPort(addr)
-	if err != nil || port == "0" {
-		return ""
-	}
-	return port
-}
-
-// errorList collects validation errors for errors.Join, which ignores nil entries.
-type errorList []error
-
-func (e *errorList) addf(format string, args ...any) { *e = append(*e, fmt.Errorf(format, args...)) }

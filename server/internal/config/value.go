@@ -3,13 +3,13 @@ package config
 import (
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/felixlog/felix/internal/units"
+	"github.com/felixlog/felix/server/internal/config/syntax"
 )
 
 // binding connects a setting to its Config field. set parses and validates text into the field. get formats the field
@@ -61,7 +61,7 @@ func bindAddr(p *string) binding {
 	return binding{
 		set: func(s string) error {
 			if s != "" {
-				if err := checkAddr(s); err != nil {
+				if err := syntax.CheckAddr(s); err != nil {
 					return err
 				}
 			}
@@ -70,17 +70,6 @@ func bindAddr(p *string) binding {
 		},
 		get: func() string { return *p },
 	}
-}
-
-func checkAddr(s string) error {
-	_, port, err := net.SplitHostPort(s)
-	if err != nil {
-		return fmt.Errorf("%q is not host:port", s)
-	}
-	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 && port != "0" {
-		return fmt.Errorf("%q: port %q is not a number from 0 to 65535", s, port)
-	}
-	return nil
 }
 
 // rangeError reports a number that a setting does not allow.

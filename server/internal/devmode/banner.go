@@ -13,6 +13,7 @@ import (
 
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/config/kafkaimage"
 )
 
 // Felixctl returns the shell word that runs felixctl, for a user who started the server as program. That is
@@ -92,7 +93,7 @@ func PrintOpenBanner(w io.Writer, version string, c *config.Config) {
 		line("  To keep its data, mount a volume on %s.\n", c.DataDir)
 	}
 	for _, l := range c.Kafka.Listeners() {
-		if l.Name != config.ToolsListener {
+		if l.Name != kafkaimage.ToolsListener {
 			mechanisms := cmp.Or(strings.Join(c.Container.Mechanisms[l.Name], " or "), "no authentication")
 			line("    Kafka     %s   (listener %s on %s, %s)", l.Advertise, l.Name, l.Listen, mechanisms)
 		}

@@ -1,4 +1,4 @@
-package config
+package kafkaimage
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/internal/textfile"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/server/internal/config/syntax"
 )
 
 // ContainerSecurity is what Kafka's variables for SASL and ACLs ask of the development container. It is zero elsewhere.
@@ -41,7 +42,7 @@ var (
 
 func securityError(cause string) error {
 	return fmt.Errorf("%s, but the development container has only SASL_PLAINTEXT with PLAIN or SCRAM, and ACLs: "+
-		"remove it, or set up a secured node as in %s", cause, productionGuide)
+		"remove it, or set up a secured node as in %s", cause, ProductionGuide)
 }
 
 // securityReader builds a ContainerSecurity from Kafka's variables.
@@ -238,14 +239,14 @@ var (
 )
 
 // securityKeys returns the keys that a securityReader understands, even if the other variables make them unnecessary.
-func securityKeys(listeners PerListener) []string {
+func securityKeys(listeners syntax.PerListener) []string {
 	keys := []string{
 		"authorizer.class.name", "allow.everyone.if.no.acl.found", "super.users", "client.users", "client.passwords",
 		"client.listener.name", "security.protocol", "early.start.listeners",
 	}
 	prefixes := []string{""}
 	for _, l := range listeners {
-		prefixes = append(prefixes, "listener.name."+l.name+".")
+		prefixes = append(prefixes, "listener.name."+l.Name+".")
 	}
 	for _, prefix := range prefixes {
 		keys = append(keys, normalizeKey(prefix+"sasl.enabled.mechanisms"), normalizeKey(prefix+"sasl.jaas.config"))
@@ -258,18 +259,18 @@ func securityKeys(listeners PerListener) []string {
 
 // checkSecurityVariables rejects each variable about security that Felix would ignore although Kafka might not, or that
 // is misspelled. The container could otherwise be more open than its user expects.
-func checkSecurityVariables(environ []string, vars kafkaVariables, listeners PerListener, hasSASL bool) error {
+func checkSecurityVariables(environ []string, vars kafkaVariables, listeners syntax.PerListener, hasSASL bool) error {
 	known := securityKeys(listeners)
 	declared := vars["listeners"].value+vars["advertised.listeners"].value+
 		vars["listener.security.protocol.map"].value != ""
 	declared = declared || slices.Contains(environ, "ALLOW_PLAINTEXT_LISTENER=yes")
-	var errs errorList
+	var errs syntax.ErrorList
 	for _, kv := range environ {
 		key, v := parseKafkaVariable(kv)
 		prefix, rest, _ := strings.Cut(strings.ToUpper(v.name), "_")
 		meant := cmp.Or(key, normalizeKey(strings.TrimPrefix(rest, "CFG_")))
 		switch {
-		case v.value == "", editDistance(prefix, "KAFKA") > 2, isLinkVariable(v.name, map[string]string{v.name: v.value}):
+		case v.value == "", syntax.EditDistance(prefix, "KAFKA") > 2, syntax.IsLinkVariable(v.name, map[string]string{v.name: v.value}):
 		case key == createTopicsKey, otherConnections.MatchString(meant):
 		case noSecurity.MatchString(v.value) && !strings.Contains(meant, "allow"): // to allow nothing asks for security
 		case !securityName.MatchString(meant) && !securityValue.MatchString(v.value):
@@ -277,7 +278,7 @@ func checkSecurityVariables(environ []string, vars kafkaVariables, listeners Per
 			errs = append(errs, unknownSecurityVariable(v.name, meant, known))
 		case hasSASL:
 		case key == "security.protocol", !declared && (strings.Contains(key, "sasl") || strings.HasPrefix(key, "client.")):
-			errs.addf("%s is set, but the listener has no authentication: remove it, or add a SASL_PLAINTEXT "+
+			errs.Addf("%s is set, but the listener has no authentication: remove it, or add a SASL_PLAINTEXT "+
 				"listener to KAFKA_LISTENERS", v.name)
 		}
 	}
@@ -285,40 +286,40 @@ func checkSecurityVariables(environ []string, vars kafkaVariables, listeners Per
 }
 
 // securesUnknownListener reports whether the protocol map secures a name that is neither a listener nor a protocol.
-func securesUnknownListener(protocols, listeners PerListener) bool {
-	return slices.ContainsFunc(protocols, func(p listenerValue) bool {
-		_, isProtocol := securityProtocols[p.name]
-		return !isProtocol && listeners.get(p.name) == "" && !strings.EqualFold(strings.TrimSpace(p.value), "PLAINTEXT")
+func securesUnknownListener(protocols, listeners syntax.PerListener) bool {
+	return slices.ContainsFunc(protocols, func(p syntax.ListenerValue) bool {
+		_, isProtocol := syntax.SecurityProtocols[p.Name]
+		return !isProtocol && listeners.Get(p.Name) == "" && !strings.EqualFold(strings.TrimSpace(p.Value), "PLAINTEXT")
 	})
 }
 
 func unknownSecurityVariable(name, key string, known []string) error {
-	if near := closestByEditDistance(key, known); near != nil {
+	if near := syntax.Closest(key, known); near != nil {
 		name += " (did you mean KAFKA_" + strings.ToUpper(strings.ReplaceAll(near[0], ".", "_")) + "?)"
 	}
 	return securityError(name + " is an unknown or unsupported security setting")
 }
 
-// warnings describes who can use the container.
-func (s *ContainerSecurity) warnings(listeners []KafkaListener) (out []string) {
+// Warnings describes who can use the container, given its listeners without authentication.
+func (s *ContainerSecurity) Warnings(anonymous []string) (out []string) {
 	if s.Rules.Authorizer == access.AllowEveryone {
 		out = append(out, "the authorizer allows everyone on each resource that has no ACL; until the cluster has one, "+
 			"every client can also change ACLs")
 	}
 	if !s.NeedsCredentials() {
 		return append(out, "this development container is open: anyone who can reach its Kafka ports can read "+
-			"and change every topic; for TLS and authentication, see "+productionGuide)
+			"and change every topic; for TLS and authentication, see "+ProductionGuide)
 	}
 	anonymousIsSuperUser := s.Rules.Authorizer != access.DenyByDefault ||
 		slices.Contains(s.Rules.SuperUsers, access.AnonymousUser)
-	for _, l := range listeners {
-		if l.Anonymous && anonymousIsSuperUser {
-			out = append(out, "anyone who can reach the Kafka listener "+l.Name+" can change every topic and create users")
+	for _, name := range anonymous {
+		if anonymousIsSuperUser {
+			out = append(out, "anyone who can reach the Kafka listener "+name+" can change every topic and create users")
 		}
 	}
 	if len(s.Mechanisms) > 0 && len(s.Rules.Passwords) == 0 {
 		out = append(out, "the variables name no user for SASL: set KAFKA_CLIENT_USERS and KAFKA_CLIENT_PASSWORDS, or "+
 			"run felixctl user create")
 	}
-	return append(out, "this development container sends passwords and records without TLS; see "+productionGuide)
+	return append(out, "this development container sends passwords and records without TLS; see "+ProductionGuide)
 }

@@ -1,4 +1,4 @@
-package config
+package kafkaimage
 
 import (
 	"errors"
@@ -131,16 +131,10 @@ func hasBrokerData(volume string) bool {
 	}) != nil
 }
 
-// useKafkaVolume sets c.DataDir or c.UnusedVolume if one of dirs is a volume.
-func (c *Config) useKafkaVolume(dirs []string) {
+// ChooseDataDir returns own, or a directory on the volume that the user has mounted for Kafka's data. The warning is
+// about a volume that stays unused.
+func (o *Defaults) ChooseDataDir(own string) (dir, warning string) {
 	mountInfo, _ := os.ReadFile("/proc/self/mountinfo") // only Linux has it, and only Linux runs the image
 	m := parseMounts(string(mountInfo))
-	dir, warning := m.chooseDataDir(c.DataDir, c.DataDir == imageDataDir, m.kafkaVolumes(dirs))
-	if dir != c.DataDir {
-		c.ImageDevDir = c.LocalDevDir() // the guides copy the credentials from there
-	}
-	c.DataDir, c.UnusedVolume = dir, warning
+	return m.chooseDataDir(own, own == imageDataDir, m.kafkaVolumes(o.dataDirs))
 }
-
-// OnKafkaVolume reports whether DataDir is on a volume at Kafka's data path, instead of where the image sets it.
-func (c *Config) OnKafkaVolume() bool { return c.ImageDevDir != "" }

@@ -1,4 +1,4 @@
-package config
+package kafkaimage
 
 import (
 	"errors"
@@ -25,7 +25,7 @@ type InitialTopic struct {
 }
 
 // addTopics parses a list of NAME:PARTITIONS:REPLICAS[:CLEANUP_POLICY].
-func (o *openDefaults) addTopics(vars kafkaVariables, environ []string) error {
+func (o *Defaults) addTopics(vars kafkaVariables, environ []string) error {
 	v, separator := vars[createTopicsKey], ","
 	for _, kv := range environ { // vars omits a separator that is white space
 		if custom, ok := strings.CutPrefix(kv, "KAFKA_CREATE_TOPICS_SEPARATOR="); ok && custom != "" {
@@ -41,10 +41,10 @@ func (o *openDefaults) addTopics(vars kafkaVariables, environ []string) error {
 		if err != nil {
 			return fmt.Errorf("%s: %q: %w", v.name, entry, err)
 		}
-		o.topics, replicated = append(o.topics, t), replicated || replicas > 1
+		o.Topics, replicated = append(o.Topics, t), replicated || replicas > 1
 	}
 	if replicated {
-		o.furtherBrokers = append(o.furtherBrokers, v.name)
+		o.FurtherBrokers = append(o.FurtherBrokers, v.name)
 	}
 	return nil
 }
@@ -55,12 +55,12 @@ var (
 )
 
 // noteFurtherBrokers records the variables that make sense only in a cluster.
-func (o *openDefaults) noteFurtherBrokers(environ []string) {
+func (o *Defaults) noteFurtherBrokers(environ []string) {
 	for _, kv := range environ {
 		key, v := parseKafkaVariable(kv)
 		n, _ := strconv.Atoi(v.value) // another value implies nothing
 		if countsBrokers.MatchString(key) && n > 1 || listsControllers.MatchString(key) && strings.Contains(v.value, ",") {
-			o.furtherBrokers = append(o.furtherBrokers, v.name)
+			o.FurtherBrokers = append(o.FurtherBrokers, v.name)
 		}
 	}
 }
@@ -111,12 +111,12 @@ func (vars kafkaVariables) addDebezium(environ []string) {
 		}
 	}
 	if isDebezium && vars["listeners"].value == "" {
-		setDefault("advertised.host.name", variable{"the container's address", containerIP()})
+		setDefault("advertised.host.name", variable{"the container's address", ContainerIP()})
 	}
 }
 
-// containerIP returns the first IPv4 address that other containers can reach, or "" if there is none.
-func containerIP() string {
+// ContainerIP returns the first IPv4 address that other containers can reach, or "" if there is none.
+func ContainerIP() string {
 	addrs, _ := net.InterfaceAddrs() // without an address, the node advertises loopback
 	for _, addr := range addrs {
 		if n, ok := addr.(*net.IPNet); ok && n.IP.To4() != nil && n.IP.IsGlobalUnicast() {
@@ -137,7 +137,7 @@ func checkNoShellCommands(environ []string) error {
 	var names []string
 	for _, kv := range environ {
 		key, v := parseKafkaVariable(kv)
-		used := slices.Contains(kafkaListenerConfigs, key) || kafkaEquivalents[key] != "" || key == createTopicsKey
+		used := slices.Contains(kafkaListenerConfigs, key) || Equivalents[key] != "" || key == createTopicsKey
 		isCommand := slices.Contains(commandVariables, v.name) && v.value != ""
 		if isCommand || used && substitution.MatchString(v.value) {
 			names = append(names, v.name)
