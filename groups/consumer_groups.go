@@ -151,7 +151,8 @@ type ConsumerDescription struct {
 	Members         []consumer.Member // without Acquired; Revoking is merged into Assigned
 }
 
-// DescribeConsumer describes a consumer group. It fails with GroupIDNotFound for a missing group or one of another type.
+// DescribeConsumer describes a consumer group. It fails with GroupIDNotFound for a missing group or one of another
+// type.
 func (c *Coordinator) DescribeConsumer(k Key) (ConsumerDescription, error) {
 	var d ConsumerDescription
 	err := c.do(k, func(s *shard) error {

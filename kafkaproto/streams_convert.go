@@ -73,7 +73,9 @@ func fromAssignment(a streams.Assignment) kmsg.StreamsAssignment {
 		}
 		return out
 	}
-	return kmsg.StreamsAssignment{ActiveTasks: convert(a.Active), StandbyTasks: convert(a.Standby), WarmupTasks: convert(nil)}
+	return kmsg.StreamsAssignment{
+		ActiveTasks: convert(a.Active), StandbyTasks: convert(a.Standby), WarmupTasks: convert(nil),
+	}
 }
 
 func toTaskOffset(o kmsg.TaskOffset) streams.TaskOffset {

@@ -11,8 +11,8 @@ import (
 //
 //	1  the assignor; topology descriptions (KIP-1331), which Felix does not store
 //
-// A missing group, or one of another type, gets GROUP_ID_NOT_FOUND. The caller must be allowed to describe every topic of
-// the topology.
+// A missing group, or one of another type, gets GROUP_ID_NOT_FOUND. The caller must be allowed to describe every topic
+// of the topology.
 //
 // Differences from Kafka: a duplicate group is described once. A group that is not ready has the reason in its error
 // message, although its error code is 0.

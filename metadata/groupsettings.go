@@ -116,7 +116,8 @@ var kafkaGroupSettings = []GroupSetting{
 	enumSetting(shareRenewEnable, kafkaconfig.TypeBoolean, "Whether consumers may renew their locks.", "true", "false"),
 	intSetting(shareSessionMs, "45000", 6000, maxSessionMs, "Time without a heartbeat after which a member is removed."),
 	enumSetting("streams.assignor.name", kafkaconfig.TypeString, "Assignor of a Streams group.", "sticky"),
-	intSetting(streamsHeartbeatMs, "1000", 100, maxSessionMs, "Interval between the heartbeats of a stable Streams group."),
+	intSetting(streamsHeartbeatMs, "1000", 100, maxSessionMs,
+		"Interval between the heartbeats of a stable Streams group."),
 	intSetting(StreamsInitialDelayMs, "", 0, maxSessionMs, "Time that an empty Streams group waits for more members."),
 	intSetting(streamsStandbys, "0", 0, maxStandbys, "Standbys of each stateful task."),
 	{

@@ -117,5 +117,6 @@ func sizeOffset(shard *broker.Shard, start, end ids.Offset, limit int) ids.Offse
 	if size(start, local) <= limit-size(local, end) {
 		return start
 	}
-	return local + ids.Offset(sort.Search(int(end-local), func(i int) bool { return size(local+ids.Offset(i), end) <= limit }))
+	fits := func(i int) bool { return size(local+ids.Offset(i), end) <= limit }
+	return local + ids.Offset(sort.Search(int(end-local), fits))
 }

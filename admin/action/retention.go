@@ -140,7 +140,7 @@ func (x *Planner) describeCuts(cuts []ShardQuery) (total int64, losses []string)
 		}
 	}
 	if err != nil {
-		return -1, append(losses, "an unknown number of records in unavailable partitions")
+		return -1, append(losses, "an unknown number of records in partitions that are unavailable, or on a node of 0.4.0")
 	}
 	return total, losses
 }
@@ -217,7 +217,8 @@ func endangersJobs(before, after *metadata.Topic) bool {
 // lowersAge reports whether a record can be deleted for its age earlier after a change.
 func lowersAge(before, after *metadata.Topic) bool {
 	from, to := before.Config.RetentionMs, after.Config.RetentionMs
-	return to >= 0 && (lowers(before, after, from, to) || lowers(before, after, before.KeptJobBytes(), after.KeptJobBytes()))
+	keepsFewerJobs := lowers(before, after, before.KeptJobBytes(), after.KeptJobBytes())
+	return to >= 0 && (lowers(before, after, from, to) || keepsFewerJobs)
 }
 
 // lowers reports whether a limit of retention, which is negative if there is none, is tighter after a change.

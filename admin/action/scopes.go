@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/units"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/queue/queuetypes"
@@ -62,7 +63,15 @@ func (x *Planner) DeleteScope(s *Scope, req *apitypes.ScopeDeletionRequest) (out
 // describeScope returns the number of records and keys, or -1 if it is unknown. It does not fail, because a scope with
 // an offline partition must remain deletable.
 func (x *Planner) describeScope(s *Scope, e *apitypes.Effect) int64 {
-	counted := slices.DeleteFunc(slices.Clone(s.Topics), func(t *metadata.Topic) bool { return !t.Durable })
+	counted := slices.DeleteFunc(slices.Clone(s.Topics), func(t *metadata.Topic) bool {
+		// A count, or the name in a warning, would tell the caller what an ACL hides.
+		hidden := t.Tenant == x.Identity.Tenant && x.Identity.Grants.DeniedTopic(auth.KafkaDescribe, t.Namespace, t.Name)
+		if hidden && t.Durable {
+			e.UnfinishedJobs = apitypes.AnyJobs
+		}
+		return hidden || !t.Durable
+	})
+	uncounted := len(s.Topics) - len(counted)
 	for _, c := range s.Caches {
 		if t := x.Image.TopicByID(c.ID); t != nil { // a cache gets its shards when it is first used
 			counted = append(counted, t)
@@ -89,6 +98,9 @@ func (x *Planner) describeScope(s *Scope, e *apitypes.Effect) int64 {
 		}
 	}
 	total, inTopics, inCaches := records.Count+keys.Count, records.String(), "no keys"
+	if uncounted > 0 {
+		inTopics += ", and all records of " + units.CountNoun(uncounted, "uncounted topic")
+	}
 	if keys.Count > 0 { // some may have expired
 		inCaches = "up to " + units.CountNoun(keys.Count, "key")
 	}

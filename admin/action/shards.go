@@ -135,8 +135,11 @@ func (x *Planner) eachShard(n int, f func(i int) (ids.ShardID, error)) (done int
 		if err == nil {
 			done++
 		} else if first == nil {
-			first = unavailable("partition %d of %s is unavailable: %s",
-				shards[i].Partition, x.Image.TopicByID(shards[i].Topic).FullName(), errcode.ClientMessage(err))
+			name := x.Image.TopicByID(shards[i].Topic).FullName()
+			if c := x.Image.CacheByID(shards[i].Topic); c != nil {
+				name = "cache " + c.FullName()
+			}
+			first = unavailable("partition %d of %s is unavailable: %s", shards[i].Partition, name, errcode.ClientMessage(err))
 		}
 	}
 	return done, first

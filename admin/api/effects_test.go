@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/admin/action"
+	"github.com/felixlog/felix/auth"
 )
 
 // A new route needs a decision: if it can delete or skip records, jobs or keys, it needs a preview.
@@ -66,6 +67,20 @@ func TestScopeDeletionLosesNoMoreThanItsPreviewHasShown(t *testing.T) {
 			t.Errorf("the %s still has its topic", name)
 		}
 	}
+}
+
+func TestPreviewOfAMissingTenantIsNotFound(t *testing.T) {
+	r := newActionFixture(t)
+	r.rejects(http.StatusNotFound, "/v1/tenants/nobody/delete?dry_run=true", r.operatorToken(), `{}`, "nobody")
+}
+
+func TestNamespacePreviewCountsNeitherHiddenNorInMemoryTopics(t *testing.T) {
+	r := newActionFixture(t)
+	r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", r.admin, `{"stream":"memory"}`)
+	r.preview(nsPath+"/delete", r.admin, `{}`, "(16 records, and all records of 1 uncounted topic) and 0 caches (no keys)$")
+	r.putPolicy(auth.AllUsers, "deny kafka.describe", "kafka-topic:acme/ns.s")
+	r.preview(nsPath+"/delete", r.admin, `{}`, "(0 records, and all records of 2 uncounted topics)")
+	r.rejects(http.StatusConflict, nsPath+"/delete", r.admin, `{}`, "an unknown number")
 }
 
 func TestCacheDeletionSparesACacheThatWasCreatedAgain(t *testing.T) {

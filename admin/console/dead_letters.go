@@ -110,7 +110,7 @@ func downloadJob(r *request) error {
 	if err != nil {
 		return err
 	}
-	q, err := r.queue(auth.WatchQueue)
+	q, err := r.queueOfForm(auth.WatchQueue)
 	if err != nil {
 		return err
 	}
@@ -176,7 +176,7 @@ func (r *request) updateJobs(
 	if len(names) == 0 || len(names) > deadLettersPerPage {
 		return outcome{}, invalid("Select between 1 and %d jobs.", deadLettersPerPage)
 	}
-	q, err := r.queue(auth.ManageQueue)
+	q, err := r.queueOfForm(auth.ManageQueue)
 	if err != nil {
 		return outcome{}, err
 	}
@@ -198,7 +198,7 @@ func (r *request) updateJobs(
 	if len(failures) > 0 {
 		return outcome{}, invalid(done+" %s", describeJobs(changed), strings.Join(failures, " "))
 	}
-	next := (&view{request: r}).With("job", "", formIDField, "")
+	next := (&view{request: r}).With("job", "", formIDField, "", topicIDField, "")
 	return outcome{message: fmt.Sprintf(done, describeJobs(names)), next: next}, nil
 }
 

@@ -171,7 +171,9 @@ func (g group) ProtocolName() string {
 // Owner returns a short name for a member.
 func (g group) Owner(memberID string) string {
 	for _, m := range g.Members {
-		if m.MemberID == memberID {
+		if m.MemberID == memberID && g.Type == "streams" { // its table of members has no client IDs
+			return cmp.Or(m.InstanceID, memberID)
+		} else if m.MemberID == memberID {
 			return cmp.Or(m.InstanceID, m.ClientID, memberID)
 		}
 	}

@@ -83,6 +83,7 @@ type queue struct {
 	StreamShards             int // Shards may omit those that the group has not used
 	History                  []chartPoint
 	Deletion                 preview
+	TopicID                  string
 
 	infos []client.QueueInfo // by shard; set by describeQueue
 }
@@ -306,7 +307,7 @@ func (r *request) describeQueue() (queue, error) {
 	if err := r.get(r.namespacePath("streams", q.Stream)+"?visible=true", &stream); err != nil {
 		return q, err
 	}
-	q.ReadOnly, q.StreamShards = stream.Mirror != "", stream.Shards
+	q.ReadOnly, q.StreamShards, q.TopicID = stream.Mirror != "", stream.Shards, stream.TopicID
 	q.Shards, q.infos = make([]apitypes.QueueGroup, stream.Shards), make([]client.QueueInfo, stream.Shards)
 	err = tryInParallel(stream.Shards, func(i int) error {
 		info, err := handle.Describe(r.ctx, uint32(i))
@@ -339,8 +340,24 @@ func loadQueue(r *request) (any, error) {
 	return q, err
 }
 
+// queueOfForm is like queue, but fails if the form's offsets are those of an earlier topic with the same name.
+func (r *request) queueOfForm(op auth.QueueAction) (*client.Queue, error) {
+	q, err := r.queue(op)
+	if err != nil || r.value(topicIDField) == "" {
+		return q, err
+	}
+	var now apitypes.Stream
+	if err := r.get(r.namespacePath("streams", r.path("stream"))+"?visible=true", &now); err != nil {
+		return nil, err
+	}
+	if now.TopicID != "" && now.TopicID != r.value(topicIDField) {
+		return nil, invalid("The topic was deleted and created again since this page was loaded. Check it again.")
+	}
+	return q, nil
+}
+
 func cancelJob(r *request) (outcome, error) {
-	q, err := r.queue(auth.ConsumeQueue)
+	q, err := r.queueOfForm(auth.ConsumeQueue)
 	if err != nil {
 		return outcome{}, err
 	}

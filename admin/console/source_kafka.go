@@ -77,7 +77,7 @@ func (k *kafkaSource) describe(ctx context.Context) ([]shardState, error) {
 		k.shards = append(k.shards, s)
 	}
 	slices.SortFunc(k.shards, func(a, b shardState) int { return cmp.Compare(a.Shard, b.Shard) })
-	k.listOffsets(ctx, earliestOffset, readCommitted, func(s *shardState, at int64, err error) { s.Start, s.Err = at, err })
+	k.listOffsets(ctx, earliestOffset, readCommitted, func(s *shardState, n int64, err error) { s.Start, s.Err = n, err })
 	// This end is read first, so that it exceeds the committed one only if a transaction is open.
 	k.listOffsets(ctx, latestOffset, readUncommitted, func(s *shardState, at int64, err error) { s.Held, s.Err = at, err })
 	k.listOffsets(ctx, latestOffset, readCommitted, func(s *shardState, at int64, err error) {

@@ -157,8 +157,8 @@ func configureStream(r *request) (outcome, error) {
 	return outcome{message: "Changed " + strings.Join(changes, ", ") + "."}, err
 }
 
-// changeTopic applies req to the topic that the form has shown. If that may delete records or jobs, it first shows their
-// number, and fails unless the form is forced.
+// changeTopic applies req to the topic that the form has shown. If that may delete records or jobs, it first shows
+// their number, and fails unless the form is forced.
 func (r *request) changeTopic(req apitypes.TopicChangeRequest) error {
 	req.TopicID = r.value("topic_id")
 	var out apitypes.TopicChange

@@ -82,7 +82,8 @@ func inCluster(ownFiles ...string) kindCode {
 	return kindCode{packages: []string{clusterPackage}, ownFiles: ownFiles}
 }
 
-// withLaterSeed adds offset to the seed of a run. A kind that uses it has its own row in the ledger, under the given seed.
+// withLaterSeed adds offset to the seed of a run. A kind that uses it has its own row in the ledger, under the given
+// seed.
 func withLaterSeed(run runFunc, offset uint64) runFunc {
 	return func(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 		o.Seed += offset

@@ -47,16 +47,16 @@ func TestRetentionNeedsAUnitAndShowsWhatItDeletes(t *testing.T) {
 }
 
 func TestActionsOnDeadLettersConcernOnlyThoseThatWereShown(t *testing.T) {
-	shared.run(t, `felixctl topic create parcels --partitions 1; seq 60 | felixctl produce parcels
-		felixctl queue poll parcels packers --count 60 --visibility 10m >/dev/null
-		felixctl queue reject parcels packers 0:50 0:51`)
-	const path = "/queues/default/parcels/packers/dead-letters"
+	shared.run(t, `felixctl topic create crates --partitions 1; seq 60 | felixctl produce crates
+		felixctl queue poll crates packers --count 60 --visibility 10m >/dev/null
+		felixctl queue reject crates packers 0:50 0:51`)
+	const path = "/queues/default/crates/packers/dead-letters"
 	p := shared.admin(t)
 	p.open(path)
 	p.click("Discard all")
 	p.seeIn("dialog[open]", "discard 2 dead letters")
 	p.screenshots("discard-all")
-	shared.run(t, "felixctl queue reject parcels packers $(seq -f 0:%g 0 29)")
+	shared.run(t, "felixctl queue reject crates packers $(seq -f 0:%g 0 29)")
 	p.fill("confirm", "packers")
 	p.submit()
 	p.see("Discarded 2 jobs", "30 dead letters")
@@ -70,16 +70,16 @@ func TestActionsOnDeadLettersConcernOnlyThoseThatWereShown(t *testing.T) {
 
 	p.open(path)
 	p.eval(`[...document.querySelectorAll("td [type=checkbox]")].slice(0, 3).every((c) => c.checked = true)`)
-	shared.run(t, "felixctl queue discard parcels packers 0:0")
+	shared.run(t, "felixctl queue discard crates packers 0:0")
 	p.click("Redrive selected")
 	p.see("Returned 2 jobs", "Job 0:0 failed", "27 dead letters")
 
 	p.click("Redrive all")
-	shared.run(t, "felixctl queue reject parcels packers 0:40")
+	shared.run(t, "felixctl queue reject crates packers 0:40")
 	p.submit()
 	p.see("Returned 27 jobs", "1 dead letter")
 
-	p.open("/queues/default/parcels/packers")
+	p.open("/queues/default/crates/packers")
 	p.click("Cancel a job")
 	p.fill("job", "0:40")
 	p.submit()

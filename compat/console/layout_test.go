@@ -100,7 +100,7 @@ func TestEveryPageFitsTheWindowWithLongNamesAndLargeValues(t *testing.T) {
 		{"records", topic, uuidKey, nil},
 		{"records-open", topic + "?shard=0#0:3", "Open record", nil},
 		{"records-columns", topic + "?column=value.id&column=value.customer&column=value.trace", longID, nil},
-		{"search", topic + "?q=customer-1234", "The search is complete", nil},
+		{"search", topic + "?q=customer-1234", "has reached an open transaction", nil},
 		{"record", topic + "/records/0/0", longID, nil},
 		{"record-binary", topic + "/records/1/0", "Truncated", nil},
 		{"tail", topic + "/tail?from=all.0.0.0", uuidKey, nil},

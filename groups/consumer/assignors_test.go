@@ -15,7 +15,7 @@ func subscriber(topics ...string) *Member {
 }
 
 func twoTopics(a, b int) map[string]roster.Topic {
-	return map[string]roster.Topic{"a": {ids.TopicID{1}, a}, "b": {ids.TopicID{2}, b}}
+	return map[string]roster.Topic{"a": {ID: ids.TopicID{1}, Partitions: a}, "b": {ID: ids.TopicID{2}, Partitions: b}}
 }
 
 func TestUniformAssignorIsBalancedAndSticky(t *testing.T) {

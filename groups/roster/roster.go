@@ -24,7 +24,7 @@ type Client struct {
 	ID, InstanceID, RackID, ClientID, ClientHost string
 }
 
-func (c *Client) client() *Client { return c }
+func (c *Client) client() *Client { return c } //nolint:unused // called through a type parameter
 
 // TextBytes returns the length of c's strings.
 func (c *Client) TextBytes() int {
@@ -47,7 +47,7 @@ func (c *Client) CheckHeartbeat(epoch int32) error {
 // Epochs are a member's stored epochs.
 type Epochs struct{ Epoch, PreviousEpoch int32 }
 
-func (e *Epochs) epochs() *Epochs { return e }
+func (e *Epochs) epochs() *Epochs { return e } //nolint:unused // called through a type parameter
 
 // Accepts reports whether a heartbeat may have the given epoch. The previous one means that the response with the
 // current one was lost. That is harmless only if ownsOnlyAssigned: the member uses nothing that it has had to release.
@@ -66,7 +66,7 @@ type Session struct {
 	timeout deadline.Entry[Session]
 }
 
-func (s *Session) session() *Session { return s }
+func (s *Session) session() *Session { return s } //nolint:unused // called through a type parameter
 
 // Member is a pointer to a struct that embeds Client, Epochs and Session.
 type Member interface {

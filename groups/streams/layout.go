@@ -18,8 +18,9 @@ import (
 // MaxTasks limits the tasks of a group with their standbys, and also the partitions of its internal topics.
 const MaxTasks = 100_000
 
-var errTooManyTasks = errcode.Newf(errcode.GroupMaxSizeReached, "a group can have %d tasks with their standbys, and as "+
-	"many partitions in its internal topics: use fewer partitions, or split the application", MaxTasks)
+var errTooManyTasks = errcode.Newf(errcode.GroupMaxSizeReached,
+	"a group can have %d tasks with their standbys, and as "+
+		"many partitions in its internal topics: use fewer partitions, or split the application", MaxTasks)
 
 // StatusCode is a condition that every response reports for as long as it holds. A client fails on an unknown one.
 type StatusCode int8
@@ -146,8 +147,9 @@ func summarize(list []string) string {
 }
 
 // repartitionCounts returns the explicit count of each repartition topic that has one. Any other takes the largest
-// count that is known among the inputs of its writer when that is reached. Kafka reaches the writers by repeating a pass
-// over all subtopologies, since foreign-key joins form cycles. This follows the same order without the idle visits.
+// count that is known among the inputs of its writer when that is reached. Kafka reaches the writers by repeating a
+// pass over all subtopologies, since foreign-key joins form cycles. This follows the same order without the idle
+// visits.
 func (t *Topology) repartitionCounts(sourceSize func(string) int) map[string]int {
 	counts, readers := map[string]int{}, map[string][]int{}
 	for i, s := range t.Subtopologies {

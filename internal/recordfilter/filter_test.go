@@ -163,6 +163,9 @@ func TestContainsFindsTextFromAnIndentedView(t *testing.T) {
 			}
 		}
 	}
+	if Contains([]byte(`{"s":"rate,sales"}`), []byte(`rate, sales`)) {
+		t.Error("the spaces of a string were ignored")
+	}
 	if Contains([]byte(`not JSON: "a":1`), []byte(`"a": 1`)) {
 		t.Error("the spaces of plain text were ignored")
 	}

@@ -129,7 +129,7 @@ func Contains(data, text []byte) bool {
 				return false
 			}
 		}
-		if ok && containsEscaped(compact, part) {
+		if ok && (containsAt(compact, part, inString) || !bytes.Contains(compact, part) && containsEscaped(compact, part)) {
 			return true
 		}
 	}
@@ -160,6 +160,19 @@ func compactPart(text []byte, inString bool) (part []byte, ok bool) {
 		part, spaced = append(part, c), false
 	}
 	return part, ok
+}
+
+// containsAt reports whether part is in the JSON text data, at a place that is inside a string or not, as inString
+// says.
+func containsAt(data, part []byte, inString bool) bool {
+	inside, escaped := false, false
+	for i, c := range data {
+		if inside == inString && bytes.HasPrefix(data[i:], part) {
+			return true
+		}
+		inside, escaped = inside != (c == '"' && !escaped), c == '\\' && !escaped
+	}
+	return false
 }
 
 func containsEscaped(data, text []byte) bool {

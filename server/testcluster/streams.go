@@ -24,7 +24,8 @@ func StreamsJoin(group, member string, sources ...string) *kmsg.StreamsGroupHear
 	}
 }
 
-// AwaitStreams repeats a heartbeat at the group's coordinator until done accepts a successful response, and returns that.
+// AwaitStreams repeats a heartbeat at the group's coordinator until done accepts a successful response, and returns
+// that.
 func AwaitStreams(
 	t *testing.T, c *kgo.Client, req *kmsg.StreamsGroupHeartbeatRequest,
 	done func(*kmsg.StreamsGroupHeartbeatResponse) bool,

@@ -176,8 +176,8 @@ func queueActions(t *testing.T, topicID [16]byte) []queueAction {
 		console(manageQueue, "/seek", "apply", "confirm", group, "previewed", `{"offsets":{"0":0},"unfinished_jobs":-1,"repeated_jobs":-1}`),
 		console(manageQueue, "/dead-letters", "redrive", "job", "0:0"),
 		console(manageQueue, "/dead-letters", "discard", "job", "0:0", "confirm", "0:0"),
-		console(manageQueue, "/dead-letters", "redrive-all", "previewed", `[{"Count":1}]`),
-		console(manageQueue, "/dead-letters", "discard-all", "confirm", group, "previewed", `[{"Count":1}]`),
+		console(manageQueue, "/dead-letters", "redrive-all", "previewed", `[{"Count":1,"UnixMs":1}]`),
+		console(manageQueue, "/dead-letters", "discard-all", "confirm", group, "previewed", `[{"Count":1,"UnixMs":1}]`),
 		console(manageQueue, "", "delete", "previewed", `{"unfinished_jobs":-1}`, "confirm", group),
 
 		share(joinGroup, &kmsg.ShareGroupHeartbeatRequest{GroupID: group, MemberID: member, MemberEpoch: -1}),

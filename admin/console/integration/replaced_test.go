@@ -1,12 +1,14 @@
 package integration
 
 import (
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -37,5 +39,37 @@ func TestLinksAndTailsNameTheTopicThatTheyWereMadeFor(t *testing.T) {
 		if n := len(resumed.recordIDs()); n != 70 {
 			t.Errorf("%s: the tail shows %d records of the new topic, want 70", name, n)
 		}
+	}
+}
+
+func TestActionOnAJobSparesATopicThatWasCreatedAgain(t *testing.T) {
+	t.Parallel()
+	node := servertest.Start(t)
+	b, ctx := signInByLink(t, node), t.Context()
+	reject := func(q *client.Queue) {
+		testutil.Must(t, q.DeadLetter(ctx, must[[]client.Job](t)(q.Poll(ctx, 0, client.PollOptions{MaxJobs: 1}))[0]))
+	}
+	create := func() *client.Queue {
+		stream := node.CreateStream("jobs", 1)
+		publishValues(t, node, "jobs", []byte("a"), []byte("b"))
+		q := connect(t, node).Queue(stream, "g")
+		reject(q)
+		return q
+	}
+	create()
+	const path = "/queues/default/jobs/g"
+	overview, list := b.get(path), b.get(path+"/dead-letters")
+	dialog := b.get(list.href(`href="/console([^"]+)">Discard<`))
+	node.CallAPI(http.MethodDelete, streamsPath+"/jobs", nil)
+	q := create()
+	b.confirmPage(dialog, "discard", "confirm", "0:0").want(http.StatusUnprocessableEntity, "created again")
+	b.confirmPage(list, "redrive").want(http.StatusUnprocessableEntity, "created again")
+	b.confirmPage(overview, "cancel", "job", "0:1").want(http.StatusUnprocessableEntity, "created again")
+	b.get(list.href(`class="mono" href="/console([^"]+)"`)).want(http.StatusBadRequest, "created again")
+
+	// Without the leader's time, as from a server of 0.4.0, only the count tells that there are new dead letters.
+	reject(q)
+	if n, err := q.DiscardSeen(ctx, 0, client.QueueInfo{DeadLetters: 1}); n != 0 || !errors.Is(err, client.ErrUnsupported) {
+		t.Errorf("discarded %d dead letters: %v", n, err)
 	}
 }

@@ -82,8 +82,8 @@ var topicDefaultSettings = map[string]string{
 	"retention.ms": "storage.retention_seconds", "segment.bytes": "storage.segment_bytes",
 }
 
-// limitOpenDefault returns v's text, or the setting's maximum if that is lower. Compose files often give Kafka its largest number
-// to turn a limit off.
+// limitOpenDefault returns v's text, or the setting's maximum if that is lower. Compose files often give Kafka its
+// largest number to turn a limit off.
 func limitOpenDefault(o *kafkaimage.Defaults, s setting, v kafkaimage.SourcedValue) string {
 	outside, ok := errors.AsType[*rangeError](s.bind(new(Config)).set(v.Text))
 	if !ok || outside.value < outside.high {

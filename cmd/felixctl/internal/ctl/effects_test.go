@@ -3,6 +3,10 @@ package ctl
 import (
 	"bytes"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -129,4 +133,21 @@ func TestManyPartitionsAreAskedAboutOnATerminal(t *testing.T) {
 			t.Errorf("%s: got status %d and\n%s", line, status, &out)
 		}
 	}
+}
+
+func TestLowerRetentionIsAskedAboutIfTheServerCountsNoRecords(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	runner(t, s.configFlag())(cli.ExitOK, "topic create t")
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: s.Addrs().API})
+	old := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/change") {
+			fmt.Fprint(w, `{"summary":"change t","unfinished_jobs":0,"request":{}}`)
+		} else {
+			proxy.ServeHTTP(w, r)
+		}
+	}))
+	defer old.Close()
+	confirmAfter(t, func() {}, cli.ExitOK, "topic set t --retention-secs 1 --controlplane-url="+old.URL, s.configFlag(),
+		"retention.ms of t to 1000")
 }

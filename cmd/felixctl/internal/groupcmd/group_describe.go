@@ -149,6 +149,9 @@ func (a *app) printGroup(info GroupInfo, parts groupSections, several, separator
 			return err
 		}
 	}
+	if parts.members && info.MemberCount < 0 && !parts.state {
+		a.Warnf("the members are %s", formatMemberCount(info.MemberCount))
+	}
 	if parts.members && (len(info.Members) > 0 || !parts.offsets) {
 		if err := a.printMembers(info); err != nil {
 			return err

@@ -25,7 +25,10 @@ const (
 )
 
 // Sources of a config value.
-const SourceTopic, SourceCluster = "set on topic", "cluster default"
+const (
+	SourceTopic   = "set on topic"
+	SourceCluster = "cluster default"
+)
 
 // ConfigEntry is the effective value of a topic config and its source.
 type ConfigEntry struct {

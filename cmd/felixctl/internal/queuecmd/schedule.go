@@ -252,7 +252,8 @@ func (a *app) scheduleDeleteCommand() *cobra.Command {
 		Use: "rm TOPIC NAME...", Aliases: []string{"delete"}, Short: "Delete schedules",
 		Long: `Delete schedules. They write no tick after the command, and the ticks that they have written stay in the topic.
 A name that does not exist makes the exit status 5, and does not stop the others. Any other failure does.`,
-		Args: cli.MinArgs(2), Example: "  felixctl schedule rm billing renew-c17", ValidArgsFunction: a.CompleteStreams(false),
+		Args: cli.MinArgs(2), Example: "  felixctl schedule rm billing renew-c17",
+		ValidArgsFunction: a.CompleteStreams(false),
 		RunE: a.openSchedules(func(ctx context.Context, t scheduleTarget, names []string) error {
 			names = cli.Unique(names)
 			existed, errs := make([]bool, len(names)), make([]error, len(names))

@@ -53,6 +53,12 @@ func (a *topicAdmin) change(
 	}
 	var preview apitypes.TopicChange
 	return a.withAction(ctx, t, "change", &req.Guard, &req, &preview, func(action *cli.Action) error {
+		// A server that counts records returns a limit whenever it knows their number. One of 0.4.0 does neither.
+		if preview.Records == 0 && preview.Request.MaxRecords == nil && preview.UnfinishedJobs == 0 {
+			if err := a.confirmLowerLimit(t, before, changes); err != nil {
+				return err
+			}
+		}
 		return a.runChange(ctx, t, action, &preview, replicas)
 	}, func() error {
 		if err := a.confirmLowerLimit(t, before, changes); err != nil {
@@ -97,7 +103,7 @@ func (a *topicAdmin) runChange(
 // --yes.
 func (a *topicAdmin) confirmLowerLimit(t *topic, before kafkaconn.ConfigList, changes configChanges) error {
 	for _, name := range []string{kafkaconn.ConfigMaxAge, kafkaconn.ConfigMaxSize} {
-		if changes[name] == nil {
+		if changes[name] == nil || !t.durable() {
 			continue
 		}
 		from, _ := strconv.ParseInt(before.Get(name).Value, 10, 64)

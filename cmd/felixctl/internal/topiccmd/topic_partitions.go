@@ -80,5 +80,5 @@ func (a *app) confirmPartitions(total int) error {
 	if total <= kafka.ManyPartitions || !a.Proc.InTerminal || !a.Proc.OutTerminal {
 		return nil
 	}
-	return a.Confirm(fmt.Sprintf("give a topic %d partitions, which each use memory and files, and cannot be removed", total))
+	return a.Confirm(fmt.Sprintf("give a topic %d partitions, which use memory and files, and cannot be removed", total))
 }

@@ -231,8 +231,8 @@ func (c *scheduleChecker) checkSingle(def *definition, ticks []scheduleRecord) {
 	}
 }
 
-// checkTimes checks that the ticks and the reports of an interval are on its times, and that only a late tick or a pause
-// skips any. Unlike checkCounts, it also covers the ticks between the last report and a deletion.
+// checkTimes checks that the ticks and the reports of an interval are on its times, and that only a late tick or a
+// pause skips any. Unlike checkCounts, it also covers the ticks between the last report and a deletion.
 func (c *scheduleChecker) checkTimes(def *definition, ticks []scheduleRecord) {
 	originMs := def.atMs
 	if originMs == 0 && !def.cron {

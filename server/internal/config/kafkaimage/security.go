@@ -270,7 +270,8 @@ func checkSecurityVariables(environ []string, vars kafkaVariables, listeners syn
 		prefix, rest, _ := strings.Cut(strings.ToUpper(v.name), "_")
 		meant := cmp.Or(key, normalizeKey(strings.TrimPrefix(rest, "CFG_")))
 		switch {
-		case v.value == "", syntax.EditDistance(prefix, "KAFKA") > 2, syntax.IsLinkVariable(v.name, map[string]string{v.name: v.value}):
+		case v.value == "", syntax.EditDistance(prefix, "KAFKA") > 2:
+		case syntax.IsLinkVariable(v.name, map[string]string{v.name: v.value}):
 		case key == createTopicsKey, otherConnections.MatchString(meant):
 		case noSecurity.MatchString(v.value) && !strings.Contains(meant, "allow"): // to allow nothing asks for security
 		case !securityName.MatchString(meant) && !securityValue.MatchString(v.value):
