@@ -63,11 +63,12 @@ func (x *Planner) DeleteScope(s *Scope, req *apitypes.ScopeDeletionRequest) (out
 // describeScope returns the number of records and keys, or -1 if it is unknown. It does not fail, because a scope with
 // an offline partition must remain deletable.
 func (x *Planner) describeScope(s *Scope, e *apitypes.Effect) int64 {
+	hidesRecords := false
 	counted := slices.DeleteFunc(slices.Clone(s.Topics), func(t *metadata.Topic) bool {
 		// A count, or the name in a warning, would tell the caller what an ACL hides.
 		hidden := t.Tenant == x.Identity.Tenant && x.Identity.Grants.DeniedTopic(auth.KafkaDescribe, t.Namespace, t.Name)
 		if hidden && t.Durable {
-			e.UnfinishedJobs = apitypes.AnyJobs
+			hidesRecords, e.UnfinishedJobs = true, apitypes.AnyJobs
 		}
 		return hidden || !t.Durable
 	})
@@ -118,6 +119,9 @@ func (x *Planner) describeScope(s *Scope, e *apitypes.Effect) int64 {
 	}
 	if e.UnfinishedJobs != 0 {
 		e.Summary += ", including " + apitypes.DescribeJobs(e.UnfinishedJobs)
+	}
+	if hidesRecords { // a limit on the records cannot be checked
+		return -1
 	}
 	return total
 }

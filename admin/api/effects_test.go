@@ -81,6 +81,7 @@ func TestNamespacePreviewCountsNeitherHiddenNorInMemoryTopics(t *testing.T) {
 	r.putPolicy(auth.AllUsers, "deny kafka.describe", "kafka-topic:acme/ns.s")
 	r.preview(nsPath+"/delete", r.admin, `{}`, "(0 records, and all records of 2 uncounted topics)")
 	r.rejects(http.StatusConflict, nsPath+"/delete", r.admin, `{}`, "an unknown number")
+	r.rejects(http.StatusConflict, nsPath+"/delete", r.admin, `{"max_records":0,"unfinished_jobs":-1}`, "uncounted")
 }
 
 func TestCacheDeletionSparesACacheThatWasCreatedAgain(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json/v2"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -220,5 +221,8 @@ func (r *request) updateAllJobs(
 		total.Add(int64(n))
 		return err
 	})
+	if errors.Is(err, client.ErrUnsupported) {
+		err = invalid(done+" %s", plural(total.Load(), "job"), messageOf(err))
+	}
 	return outcome{message: fmt.Sprintf(done, plural(total.Load(), "job")), next: r.queueLink() + "/dead-letters"}, err
 }

@@ -118,6 +118,7 @@ func TestEditKeepsTheExpiryOfAKeyAndCountersCanExpire(t *testing.T) {
 	shared.run(t, "felixctl cache del leases k")
 	p.seeRow("delete k")
 	p.seeNo("td.num", "-1")
+	p.screenshots("watch-deletion")
 
 	p.open("/caches/default/volatile/entry?key=k")
 	p.seeIn(".stat", "Expires in")

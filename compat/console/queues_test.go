@@ -140,3 +140,16 @@ func TestJobSearchFitsAPhone(t *testing.T) {
 		t.Errorf("the page is %s pixels wider than the window", extra)
 	}
 }
+
+func TestBlockedJobLinksToItsBlocker(t *testing.T) {
+	shared.run(t, `felixctl topic create lanes --partitions 1; felixctl queue set lanes drivers --order key
+		printf 'a:1\na:2\nb:3\n' | felixctl produce lanes --key-delim :
+		felixctl queue poll lanes drivers --count 2 --visibility 10m >/dev/null`)
+	p := shared.admin(t)
+	p.open("/queues/default/lanes/drivers/jobs")
+	p.seeRow("0:1", "blocked", "by 0:0")
+	p.screenshots("jobs-blocked")
+	p.clickInRow("blocked", "0:0")
+	p.seeRow("0:0", "claimed")
+	p.seeNo("tr", "0:1")
+}

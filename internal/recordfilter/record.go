@@ -129,7 +129,14 @@ func Contains(data, text []byte) bool {
 				return false
 			}
 		}
-		if ok && (containsAt(compact, part, inString) || !bytes.Contains(compact, part) && containsEscaped(compact, part)) {
+		switch {
+		case !ok:
+		case bytes.Contains(compact, part):
+			// part has punctuation outside a string, which can now match only such punctuation.
+			if bytes.Contains(maskStrings(compact, false), maskStrings(part, inString)) {
+				return true
+			}
+		case containsEscaped(compact, part):
 			return true
 		}
 	}
@@ -162,17 +169,16 @@ func compactPart(text []byte, inString bool) (part []byte, ok bool) {
 	return part, ok
 }
 
-// containsAt reports whether part is in the JSON text data, at a place that is inside a string or not, as inString
-// says.
-func containsAt(data, part []byte, inString bool) bool {
-	inside, escaped := false, false
-	for i, c := range data {
-		if inside == inString && bytes.HasPrefix(data[i:], part) {
-			return true
+// maskStrings returns a part of a JSON text with the punctuation inside its strings replaced by control characters.
+func maskStrings(text []byte, inString bool) []byte {
+	masked, escaped := bytes.Clone(text), false
+	for i, c := range text {
+		if n := strings.IndexByte(jsonPunctuation, c); inString && n >= 0 {
+			masked[i] = byte(n)
 		}
-		inside, escaped = inside != (c == '"' && !escaped), c == '\\' && !escaped
+		inString, escaped = inString != (c == '"' && !escaped), c == '\\' && !escaped
 	}
-	return false
+	return masked
 }
 
 func containsEscaped(data, text []byte) bool {

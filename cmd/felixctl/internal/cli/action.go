@@ -123,7 +123,7 @@ func (x *Action) Limit(previewed *int64) *int64 {
 }
 
 // Unattended reports whether --yes was given.
-func (x *Action) Unattended() bool { return x.app.yes }
+func (a *App) Unattended() bool { return a.yes }
 
 // Run sends req, and decodes the result into out.
 func (x *Action) Run(ctx context.Context, req, out any) error {

@@ -95,7 +95,7 @@ func (a *app) seek(
 	if err := action.Confirm(&preview.Effect, req.Force); err != nil {
 		return err
 	}
-	if action.Unattended() { // nobody has seen the offsets, and "latest" may have moved since
+	if a.Unattended() { // nobody has seen the offsets, and "latest" may have moved since
 		req.TopicID, req.UnfinishedJobs, req.RepeatedJobs = preview.Request.TopicID, apitypes.AnyJobs, apitypes.AnyJobs
 	} else {
 		req = &preview.Request

@@ -144,7 +144,7 @@ func (a *app) redriveAll(ctx context.Context, q *queueTarget) error {
 		if err != nil {
 			return counts{}, err
 		}
-		n, err := q.RedriveSeen(ctx, shard, before)
+		n, err := q.RedriveAll(ctx, shard)
 		return counts{n, max(int(before.DeadLetters)-n, 0)}, err
 	}
 	results, err := mapShards(ctx, q, q.shards, concurrentRequests, redrive)
@@ -180,6 +180,9 @@ func (a *app) discardAll(ctx context.Context, q *queueTarget) error {
 		}
 	}
 	counts, err := mapShards(ctx, q, q.shards, concurrentRequests, func(ctx context.Context, shard uint32) (int, error) {
+		if a.Unattended() { // nobody has seen the count
+			return q.DiscardAll(ctx, shard)
+		}
 		return q.DiscardSeen(ctx, shard, seen[shard])
 	})
 	total := 0

@@ -107,7 +107,7 @@ func (a *topicAdmin) runTrim(ctx context.Context, t *topic, action *cli.Action, 
 	if err := action.Run(ctx, preview.Request, &done); err != nil {
 		return cli.WithOp("trim "+t.name.String(), err)
 	}
-	if action.Unattended() && done.UnfinishedJobs != 0 {
+	if a.Unattended() && done.UnfinishedJobs != 0 {
 		a.Warnf("the deleted records included %s", apitypes.DescribeJobs(done.UnfinishedJobs))
 	}
 	var out cli.Results[TrimResult]
