@@ -16,7 +16,15 @@ import (
 
 // addedElements holds the metadata version of each addition whose definition cannot name one, such as a new value of a
 // config. checkVersion does not see these, so the commands that store them must check the version.
-var addedElements = testutil.Schema{}
+var addedElements = testutil.Schema{
+	"group config felix.disconnect.detection":         4,
+	"group config streams.assignor.name":              4,
+	"group config streams.heartbeat.interval.ms":      4,
+	"group config streams.initial.rebalance.delay.ms": 4,
+	"group config streams.num.standby.replicas":       4,
+	"group config streams.rack.aware.assignment.tags": 4,
+	"group config streams.session.timeout.ms":         4,
+}
 
 // probeValues reveal a change of the values that a topic config accepts, which an older node could not parse or obey.
 var probeValues = []string{"", "true", "false", "-3", "-2", "-1", "0", "1", "23", "1048576", "2147483648", "other"}

@@ -36,7 +36,7 @@ func actionRoutes() []route {
 	}
 	tenants := act(tenant+"/delete", removeTenant,
 		"Delete a tenant, unless that loses more than the caller accepts", "tenant.manage on cluster:*")
-	tenants.auth = authOperator
+	tenants.auth, tenants.extraErrors = authOperator, []int{http.StatusConflict}
 	defaults := act("/v1/topic-defaults/change", changeTopicDefaults,
 		"Change the cluster-wide defaults of topic configs", "node.manage on cluster:*")
 	defaults.auth, defaults.extraErrors = authAnyTenant, []int{http.StatusConflict}

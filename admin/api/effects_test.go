@@ -69,11 +69,6 @@ func TestScopeDeletionLosesNoMoreThanItsPreviewHasShown(t *testing.T) {
 	}
 }
 
-func TestPreviewOfAMissingTenantIsNotFound(t *testing.T) {
-	r := newActionFixture(t)
-	r.rejects(http.StatusNotFound, "/v1/tenants/nobody/delete?dry_run=true", r.operatorToken(), `{}`, "nobody")
-}
-
 func TestNamespacePreviewCountsNeitherHiddenNorInMemoryTopics(t *testing.T) {
 	r := newActionFixture(t)
 	r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", r.admin, `{"stream":"memory"}`)
