@@ -75,6 +75,10 @@ func TestScheduleTicksUntilItIsDeleted(t *testing.T) {
 			t.Errorf("got the event %+v", event)
 		}
 
+		testutil.Eventually(t, "the schedule has noted the tick, which it does after writing it", func() bool {
+			got, err := c.Schedule(ctx, stream, given.Name)
+			return err == nil && got.LastOffset == 1
+		})
 		want.Last, want.Next, want.LastOffset = start.Add(want.Every), start.Add(2*want.Every), 1
 		want.Upcoming = upcoming()
 		if got, err = c.SetSchedule(ctx, stream, given); err != nil || !cmp.Equal(got, want) {
