@@ -14,7 +14,7 @@ import (
 // A config that is in neither list needs a decision: if a change of it can delete records, newCuts must count them.
 func TestEveryTopicConfigThatDeletesRecordsIsCounted(t *testing.T) {
 	deleting := map[string]func(before, after *kafkaconfig.TopicConfig){
-		"retention.ms":               func(before, after *kafkaconfig.TopicConfig) { before.RetentionMs, after.RetentionMs = 2, 1 },
+		"retention.ms":               func(before, after *kafkaconfig.TopicConfig) { before.RetentionMs, after.RetentionMs = 2, 0 },
 		"retention.bytes":            func(before, after *kafkaconfig.TopicConfig) { before.RetentionBytes, after.RetentionBytes = 2, 1 },
 		"cleanup.policy":             func(before, _ *kafkaconfig.TopicConfig) { before.CleanupCompact = false },
 		"remote.storage.enable":      func(before, _ *kafkaconfig.TopicConfig) { before.RemoteStorage = true },
@@ -45,6 +45,9 @@ func TestEveryTopicConfigThatDeletesRecordsIsCounted(t *testing.T) {
 		from, to := &metadata.Topic{Config: &before}, &metadata.Topic{Config: &after}
 		if len(newCuts(from, to, time.Now())) == 0 || len(newCuts(to, from, time.Now())) > 0 {
 			t.Errorf("%s: only one direction of the change must delete records", def.Name)
+		}
+		if !endangersJobs(from, to) || endangersJobs(to, from) || endangersJobs(from, from) || newCuts(from, from, time.Now()) != nil {
+			t.Errorf("%s: only that change must endanger jobs", def.Name)
 		}
 	}
 }

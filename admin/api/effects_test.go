@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/admin/action"
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/metadata"
 )
 
 // A new route needs a decision: if it can delete or skip records, jobs or keys, it needs a preview.
@@ -59,9 +60,16 @@ func TestScopeDeletionLosesNoMoreThanItsPreviewHasShown(t *testing.T) {
 		confirmed := r.preview(path, token, `{}`, shown)
 		r.rejects(http.StatusConflict, path, token, `{}`, "3 unfinished jobs")
 		r.rejects(http.StatusConflict, path, token, `{"unfinished_jobs":3,"max_records":15}`, "16 records")
+		r.expect(http.StatusNoContent, http.MethodDelete, actionStream, r.admin, "")
+		r.create()
+		r.rejects(http.StatusConflict, path, token, confirmed, "has gained or lost")
+		confirmed = r.preview(path, token, `{}`, shown)
 		r.expect(http.StatusCreated, http.MethodPost, nsPath+"/caches", r.admin, `{"cache":"c"}`)
 		r.rejects(http.StatusConflict, path, token, confirmed, "has gained or lost")
-		r.shards.down[1] = true
+		r.propose(metadata.PlaceCache{Tenant: acme, Namespace: "ns", Name: "c"})
+		r.preview(path, token, `{}`, "(16 records) and 1 cache (up to 8 keys)")
+		r.shards.down[1], r.shards.queues[0] = true, nil
+		r.rejects(http.StatusConflict, path, token, `{}`, "an unknown number")
 		r.expect(http.StatusOK, http.MethodPost, path, token, r.preview(path, token, `{}`, "(all records) and 1 cache"))
 		if r.c.Image().Topic(acme, "ns", "s") != nil {
 			t.Errorf("the %s still has its topic", name)

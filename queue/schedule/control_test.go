@@ -30,6 +30,7 @@ func TestPauseOutlastsSettingAgainAndARestart(t *testing.T) {
 		h.equal("state", []any{info.Paused, info.Problem, info.UpcomingMs, h.s.Warnings()}, "[true  [] []]")
 
 		h.equal("next tick", h.since(h.control("a", schedule.Resume).TickMs), 4*time.Minute)
+		h.equal("paused after one resume", h.get("a").Paused, false)
 		h.control("a", schedule.Resume)
 		h.advance(30 * time.Second)
 		h.wantTicks("a@1m0s a@4m0s=new")
