@@ -284,8 +284,8 @@ func TestPreviewDoesNotRevealAHiddenRetention(t *testing.T) {
 	r.preview(path, r.admin, longer, "change ns.s$")
 	r.putPolicy(auth.AllUsers, "deny kafka.describe_configs", "kafka-topic:acme/ns.s")
 	r.preview(path, r.admin, longer, "up to 16 records of ns.s, and up to 3 unfinished jobs")
-	for _, limit := range []string{"max_age_seconds", "max_size_bytes"} {
-		r.preview(path, r.admin, `{"settings":{"retention":{"`+limit+`":9000000}}}`, "up to 16 records")
+	for _, limit := range []string{`"max_age_seconds":9000000`, `"max_size_bytes":1`} {
+		r.preview(path, r.admin, `{"settings":{"retention":{`+limit+`}}}`, "up to 16 records")
 	}
 	r.preview(path, r.admin, `{"configs":{"set":{"max.message.bytes":"2000"}}}`, "change ns.s$")
 }

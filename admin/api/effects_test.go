@@ -85,6 +85,7 @@ func TestNamespacePreviewCountsNeitherHiddenNorInMemoryTopics(t *testing.T) {
 	r.preview(nsPath+"/delete", r.admin, `{}`, "(0 records, and all records of 2 uncounted topics)")
 	r.rejects(http.StatusConflict, nsPath+"/delete", r.admin, `{}`, "an unknown number")
 	r.rejects(http.StatusConflict, nsPath+"/delete", r.admin, `{"max_records":0,"unfinished_jobs":-1}`, "uncounted")
+	r.expect(http.StatusNoContent, http.MethodDelete, nsPath, r.admin, "") // this route has no guards
 }
 
 func TestCacheDeletionSparesACacheThatWasCreatedAgain(t *testing.T) {
