@@ -46,11 +46,14 @@ func (x *Planner) DeleteScope(s *Scope, req *apitypes.ScopeDeletionRequest) (out
 	if x.Unconditional {
 		return out, x.Propose(s.Delete)
 	}
-	count := x.describeScope(s, &out.Effect)
+	count, hidesRecords := x.describeScope(s, &out.Effect)
 	out.Request.UnfinishedJobs, out.Request.MaxRecords = anyIfSome(out.UnfinishedJobs), limitFor(count)
 	switch {
 	case out.DryRun:
 		return out, nil
+	case hidesRecords && req.MaxRecords != nil && req.Contents == "": // only a preview has said what is uncounted
+		return out, Changed("max_records cannot be checked, because %s has uncounted topics: send the request of a dry run",
+			s.Name)
 	case overLimit(count, req.MaxRecords):
 		return out, unconfirmed(&out.Effect)
 	}
@@ -62,8 +65,7 @@ func (x *Planner) DeleteScope(s *Scope, req *apitypes.ScopeDeletionRequest) (out
 
 // describeScope returns the number of records and keys, or -1 if it is unknown. It does not fail, because a scope with
 // an offline partition must remain deletable.
-func (x *Planner) describeScope(s *Scope, e *apitypes.Effect) int64 {
-	hidesRecords := false
+func (x *Planner) describeScope(s *Scope, e *apitypes.Effect) (_ int64, hidesRecords bool) {
 	counted := slices.DeleteFunc(slices.Clone(s.Topics), func(t *metadata.Topic) bool {
 		// A count, or the name in a warning, would tell the caller what an ACL hides.
 		hidden := t.Tenant == x.Identity.Tenant && x.Identity.Grants.DeniedTopic(auth.KafkaDescribe, t.Namespace, t.Name)
@@ -120,8 +122,5 @@ func (x *Planner) describeScope(s *Scope, e *apitypes.Effect) int64 {
 	if e.UnfinishedJobs != 0 {
 		e.Summary += ", including " + apitypes.DescribeJobs(e.UnfinishedJobs)
 	}
-	if hidesRecords { // a limit on the records cannot be checked
-		return -1
-	}
-	return total
+	return total, hidesRecords
 }

@@ -85,6 +85,9 @@ func TestNamespacePreviewCountsNeitherHiddenNorInMemoryTopics(t *testing.T) {
 	r.preview(nsPath+"/delete", r.admin, `{}`, "(0 records, and all records of 2 uncounted topics)")
 	r.rejects(http.StatusConflict, nsPath+"/delete", r.admin, `{}`, "an unknown number")
 	r.rejects(http.StatusConflict, nsPath+"/delete", r.admin, `{"max_records":0,"unfinished_jobs":-1}`, "uncounted")
+	if confirmed := r.preview(nsPath+"/delete", r.admin, `{}`, "uncounted"); !strings.Contains(confirmed, `"max_records":0`) {
+		t.Errorf("the request %s does not limit the records that were counted", confirmed)
+	}
 	r.expect(http.StatusNoContent, http.MethodDelete, nsPath, r.admin, "") // this route has no guards
 }
 
